@@ -45,6 +45,7 @@ struct committer {
     struct commit_file file;
     uint64_t end, written_start, synced_start;
     uint64_t used_us, header_due_us, measure_due_us, retry_us;
+    uint64_t cycle_us; /* of the last sync and its pause; 0 without a pause */
     uint32_t overlaps;
     uint32_t next_slot; /* the first that the last batch had no room for */
     struct {
@@ -157,6 +158,7 @@ static void acknowledge(struct committer *c, uint64_t sync_us)
     bool gathers = c->batch.count > 1 && gather_us >= GATHER_MIN_US;
     uint32_t bits = 0;
 
+    c->cycle_us = gathers ? sync_us + gather_us : 0;
     a->post_us = gathers ? c->used_us + gather_us : 0;
     for (uint32_t i = 0; i < c->batch.count; i++) {
         atomic_compare_exchange_strong(&a->slots[c->batch.slots[i]].request,
@@ -175,6 +177,8 @@ static void write_batch(struct committer *c, uint64_t start, uint64_t started_us
     ASSERT(c->synced_start <= c->written_start && c->written_start <= start && start <= c->end);
     ASSERT(c->end + c->batch.bytes <= c->synced_start + c->file.capacity);
     c->header_due_us = UINT64_MAX;
+    if (c->batch.count > 1 && c->cycle_us != 0)
+        a->post_us = started_us + c->cycle_us; /* an estimate, until the sync ends */
     int err = commit_file_append(&c->file, c->end, c->batch.records, c->batch.bytes);
 
     if (err != 0 || (err = commit_file_sync(&c->file, start, c->end + c->batch.bytes)) != 0) {

@@ -81,7 +81,8 @@ uint64_t commit_client_delay_us(const struct commit_client *c)
         return 0;
     uint64_t post_us = c->area->post_us, now_us = clock_mono_us();
 
-    return post_us > now_us && post_us <= now_us + COMMIT_GATHER_MAX_US ? post_us - now_us : 0;
+    /* The time is an estimate while the committer syncs, so the caller asks again. */
+    return post_us > now_us ? min_u64(post_us - now_us, COMMIT_GATHER_MAX_US / 2) : 0;
 }
 
 void commit_client_post(const struct commit_client *c, size_t bytes)

@@ -20,6 +20,7 @@ enum {
     REST_RECORDS = 4,    /* fewer in one sync: their writers may be few, and wait for it */
     REST_SYNCS = 3,      /* the rest lasts as long as so many syncs at most, */
     REST_MAX_US = 1000,  /* and no longer */
+    BATCH_WAITS = 16,    /* so a frozen committer delays a sync only briefly */
     GATHERS_AT = 3,      /* records in a sync, on average, from which on work gathers by itself */
     GATHERS_NOT = 2,     /* ... below which it no longer does */
     LARGE_RECORDS = 256, /* in one sync: it costs little beside the work on so many */
@@ -284,10 +285,22 @@ static void rest(struct journal *j)
         journal_wait_us(j, j->rest_us - since_us);
     }
     j->resting = false;
-    uint64_t delay_us = commit_client_delay_us(&j->share.client);
+}
 
-    if (delay_us != 0 && !j->share.needs_direct && !j->stuck && !j->stopping)
+/* Records also gather until the committer's next batch. A thread that wakes too late must not wait for the one after that. */
+static void await_next_batch(struct journal *j)
+{
+    const struct commit_client *c = &j->share.client;
+    uint64_t delay_us = commit_client_delay_us(c);
+
+    for (unsigned i = 0;
+         i < BATCH_WAITS && delay_us != 0 && !j->share.needs_direct && !j->stuck && !j->stopping;
+         i++) {
+        uint64_t post_us = c->area->post_us;
+
         journal_wait_us(j, delay_us);
+        delay_us = clock_mono_us() < post_us ? commit_client_delay_us(c) : 0;
+    }
 }
 
 void *journal_main(void *arg)
@@ -303,6 +316,7 @@ void *journal_main(void *arg)
 
         wait_for_work(j);
         rest(j);
+        await_next_batch(j);
         if (j->stopping)
             go_on = false;
         while ((j->stuck || !go_on) && !journal_write_batch(j)) {
