@@ -674,43 +674,6 @@ void oracle_read_replied(struct sim *s, struct request *r, const struct coord_re
 
 /* --- hints --- */
 
-void oracle_worker_gone(struct sim *s, const struct worker *w)
-{
-    for (unsigned k = 0; k < s->keys; k++)
-        if (worker_of_key(s, w->node, k) == w->index && s->key[k].coordinated_at[w->node] != 0 &&
-            s->now - s->key[k].coordinated_at[w->node] < SEC(10))
-            s->key[k].forgetful = true;
-}
-
-bool oracle_node_covers(struct sim *s, unsigned node, unsigned k, struct dot d)
-{
-    static struct object o;
-    const struct blob *b = s->node[node].disk.live.object[k];
-
-    return b != NULL && object_open(&o, slice_of(b->bytes, b->len)) == 0 &&
-           causal_covers(&o.causal, d);
-}
-
-void oracle_tail_lost(struct sim *s, const struct worker *w)
-{
-    for (unsigned k = 0; k < s->keys; k++) {
-        for (unsigned e = 0; e < s->key[k].event_count; e++) {
-            struct write_event *event = &s->key[k].event[e];
-
-            if (worker_of_key(s, w->node, k) != w->index ||
-                oracle_node_covers(s, w->node, k, event->dot))
-                continue;
-            /* It holds back no horizon for what it does not remember. */
-            event->primaries &= (uint16_t) ~(1u << w->node);
-            event->survivors &= event->primaries;
-            if (event->primaries == 0)
-                event->primary_us = 0;
-            for (unsigned n = 0; n < s->nodes && event->node == w->node; n++)
-                event->orphan |= n != w->node && oracle_node_covers(s, n, k, event->dot);
-        }
-    }
-}
-
 /* Does one object cover all siblings of another? */
 bool oracle_covers(struct sim *s, unsigned k, const struct blob *of, const struct blob *by)
 {
