@@ -3,11 +3,11 @@
 import os
 import re
 import shutil
-import signal
+import subprocess
 import time
 
 import lib_http
-from lib import NoAnswer, case, equal, eventually, finish, kill
+from lib import BUILD, NoAnswer, case, equal, eventually, finish
 
 PATH = "/readyz/replicas"
 NODES = (1, 2, 3)
@@ -46,7 +46,7 @@ def set_bandwidth(size, nodes=NODES):
             text = re.sub(r"(?m)^repair_bandwidth.*", f"repair_bandwidth = {size}", f.read())
         with open(path, "w") as f:
             f.write(text)
-        kill(cluster.supervisor(k), signal.SIGHUP)
+        subprocess.run([os.path.join(BUILD, "clockwised"), "--reload", str(cluster.supervisor(k))], check=True)
 
 
 def replace_disk(k):
