@@ -212,6 +212,7 @@ static int host_snapshot_stage(void *context, uint64_t piece, struct slice data,
     if (row > 0 && (row != stage->count || stage->voter != n->disk.cached.vote.voter))
         fail("resuming: node %d continues rows that it has not staged", n->number);
     world.totals.resumptions += resumed && piece == 0;
+    stage->starts += row == 0;
     stage->voter = n->disk.cached.vote.voter;
     stage->count = row + 1;
     memcpy(stage->checkpoints[row], checkpoint.data, checkpoint.len);

@@ -353,13 +353,14 @@ static void restart_after_offer(const struct node *leader, struct node *receiver
 static void drill_interrupted_snapshot(void)
 {
     struct node *leader = preferred(), *receiver = node_of(&world.wanted[1]);
-    uint64_t resumptions = world.totals.resumptions, interruption = below(3);
+    uint64_t interruption = below(3);
     uint32_t flush_entries = world.profile.flush_entries;
 
     world.profile.flush_entries = LOG_MAX; /* no replica discards log meanwhile */
     fault_damage_state(receiver);
     for (int ms = 0; ms < HEALING_MS && receiver->stage.count < 2; ms++)
         run_for(1);
+    uint64_t starts = receiver->stage.starts;
     struct raft_checkpoint staged;
     bool can_resume =
         receiver->stage.count >= 2 &&
@@ -382,7 +383,7 @@ static void drill_interrupted_snapshot(void)
         disk_renew_voter(&receiver->disk);
         can_resume = false;
     }
-    if (heal() && can_resume && world.totals.resumptions == resumptions)
+    if (heal() && can_resume && receiver->stage.starts != starts)
         fail("resuming: an interrupted snapshot has started over");
     world.profile.flush_entries = flush_entries;
 }

@@ -92,7 +92,8 @@ struct outgoing_snapshot {
 
 /* A resumable snapshot's rows survive a restart. The checkpoints of the last ones may not. */
 struct stage {
-    uint64_t voter; /* of the replica that began it */
+    uint64_t voter;  /* of the replica that began it */
+    uint64_t starts; /* how often it has received the first row */
     size_t count;
     uint8_t checkpoints[ROWS][RAFT_CHECKPOINT_HEAD + 1];
 };
