@@ -6,6 +6,8 @@ import os
 import pty
 import re
 import runpy
+import shutil
+import signal
 import subprocess
 import tempfile
 
@@ -35,8 +37,33 @@ def progress(goal, stdout=subprocess.PIPE):
 def run_all(*campaigns):
     """The exit status, and the table's rows without their times."""
     with contextlib.redirect_stdout(io.StringIO()) as out:
-        status = test_all["run_all"](list(campaigns), scratch.name)
-    return status, re.findall(r"^(\S+) +(\w+) +\d+:\d\d *(.*)$", out.getvalue(), re.M)
+        status = test_all["run_all"](list(campaigns), scratch.name, [], again=True)
+    return status, re.findall(r"^(\S+) +\S+ +(\w+) +\d+:\d\d *(.*)$", out.getvalue(), re.M)
+
+
+class Clone:
+    """A repository with scripts/test-all and the campaigns a, b and c. Each runs the file build/NAME if it exists."""
+
+    def __init__(self):
+        self.root = tempfile.mkdtemp(dir=scratch.name)
+        self.sh("git init -q; mkdir scripts build; echo build > .gitignore")
+        self.script = runpy.run_path(shutil.copy(os.path.join(ROOT, "scripts", "test-all"), f"{self.root}/scripts"))
+        self.script["CAMPAIGNS"][:] = [Campaign(name, f"[ ! -e build/{name} ] || . build/{name}") for name in "abc"]
+        self.first = self.commit()
+
+    def sh(self, command):
+        return subprocess.check_output(["sh", "-ec", command], cwd=self.root, text=True, env={"PATH": ENV["PATH"]})
+
+    def commit(self):
+        return self.sh("git add .; git -c user.name=test -c user.email=test@example.net commit -qm next --allow-empty; "
+                       "git rev-parse HEAD")[:10]
+
+    def run(self, *words):
+        """The exit status, and the names of the campaigns that were started."""
+        with contextlib.redirect_stdout(io.StringIO()) as out:
+            status = self.script["main"](list(words))
+        self.rows = re.findall(r"^[abc] +(\S+) +(\w+) +\d+:\d\d *(FAILED BEFORE|)", out.getvalue(), re.M)
+        return status, "".join(re.findall(r"^\[\d/\d] (\w)", out.getvalue(), re.M))
 
 
 @case
@@ -86,6 +113,45 @@ def the_table_prefers_a_verdict_to_the_last_line():
 def skipped_campaigns_fail_a_run_only_if_none_passed():
     equal(run_all(Campaign("good", "true"), Campaign("declines", "exit 77"))[0], 0)
     equal(run_all(Campaign("declines", "exit 77"))[0], 1)
+
+
+@case
+def an_interrupted_run_resumes_and_a_named_campaign_runs_again():
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job starts with it ignored
+    clone = Clone()
+    clone.sh(f"echo kill -INT {os.getpid()} > build/b")
+    equal(clone.run(), (1, "ab"))
+    equal(clone.run("--status"), (1, ""))
+    clone.sh("rm build/b")
+    equal([clone.run("b"), clone.run(), clone.run("a"), clone.run()], [(0, "b"), (0, "c"), (0, "a"), (0, "")])
+    equal(clone.rows, [(clone.first, "passed", "")] * 3)
+
+
+@case
+def a_pass_on_other_code_counts_only_with_since():
+    clone = Clone()
+    clone.sh("echo false > build/b")
+    equal(clone.run(), (1, "abc"))
+    clone.sh("rm build/b")
+    fix = clone.commit()
+    equal(clone.run("--since", clone.first), (0, "b"))
+    equal(clone.rows, [(commit, "passed", "") for commit in (clone.first, fix, clone.first)])
+    equal(clone.run(), (0, "ac"))
+    for edit in ("echo 1 > new.c", "echo 2 > new.c", "echo more >> .gitignore"):
+        clone.sh(edit)
+        equal([clone.run(), clone.run()], [(0, "abc"), (0, "")], edit)
+    clone.sh(f"git checkout -q {clone.first}")
+    equal([clone.script["commits_since"](commit) for commit in (fix, "nonsense")], [[], []])
+    clone.sh("rm -rf .git")
+    equal([clone.run(), clone.run()], [(0, "abc")] * 2)
+
+
+@case
+def a_pass_does_not_hide_a_failure_of_the_same_code():
+    clone = Clone()
+    clone.sh("echo 'rm build/b; false' > build/b")
+    equal([clone.run(), clone.run()], [(1, "abc"), (0, "b")])
+    equal(clone.rows[1], (clone.first, "passed", "FAILED BEFORE"))
 
 
 @case
