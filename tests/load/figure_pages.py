@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from growth_plot import draw, draw_empty
-from published import CASES, COMMAND_LINES, PAGES, PLOT_CASE, PLOT_PAGE, RUNS, SETUP, Figure
+from published import CASES, COMMAND_LINES, COUNTED, EXTRAPOLATED, PAGES, PLOT_CASE, PLOT_PAGE, RUNS, SETUP, Figure
 
 Results = dict[str, list[dict[str, Any]]]  # the runs of each case that has all of them
 
@@ -24,10 +24,16 @@ def extract(figure: Figure, rows: list[dict[str, Any]]) -> float:
     return found[0][figure.field] / figure.unit
 
 
-def with_range(values: list[float]) -> str:
+def with_range(values: list[float], is_count: bool = False) -> str:
     def number(value: float) -> str:
-        return "∞" if math.isinf(value) else f"{value:,.{2 if value < 10 else 1 if value < 100 else 0}f}"
-    return f"**{number(statistics.median(values))}** ({number(min(values))}–{number(max(values))})"
+        return "∞" if math.isinf(value) else f"{value:,.{0 if is_count or value >= 100 else 1 if value >= 10 else 2}f}"
+    median = f"**{number(statistics.median(values))}**"
+    return f"{median} ({number(min(values))}–{number(max(values))})" if len(values) > 1 else median
+
+
+def estimate(values: list[float]) -> str:
+    """Two digits and no range, because the range of the runs is not the error of an extrapolation."""
+    return f"about {float(f'{statistics.median(values):.2g}'):,g}"
 
 
 def render_cell(cell: str | Figure, results: Results) -> str:
@@ -35,7 +41,8 @@ def render_cell(cell: str | Figure, results: Results) -> str:
         return cell
     if cell.case not in results:
         return NOT_MEASURED
-    return with_range([extract(cell, run["rows"]) for run in results[cell.case]])
+    values = [extract(cell, run["rows"]) for run in results[cell.case]]
+    return estimate(values) if cell.style == EXTRAPOLATED else with_range(values, cell.style == COUNTED)
 
 
 def markdown(table: list[list[str]]) -> str:
@@ -48,15 +55,15 @@ def render_setup(results: Results, release: str) -> str:
         return f"The figures of release {release} are {NOT_MEASURED} yet."
     machines = sorted({setup["machine"] for setup in setups})
     peers = sorted({peer for setup in setups for peer in setup["peers"]}, key=str.lower)
-    return (f"The figures are from release {release}. Each is the **median** of {RUNS} runs, with their range in "
-            f"parentheses.\nMachine: {'; '.join(machines)}.\nOther systems: {', '.join(peers) or 'none'}.")
+    return (f"The figures are from release {release}. One with a range in parentheses is the **median** of {RUNS} "
+            f"runs.\nMachine: {'; '.join(machines)}.\nOther systems: {', '.join(peers) or 'none'}.")
 
 
 def render_command_lines(results: Results) -> str:
-    rows = [[f"`{name}`", f"`scripts/bench {case.arguments}`",
+    rows = [[f"`{name}`", case.data, f"`{case.program} {case.arguments}`",
              f"{statistics.median(run['seconds'] for run in results[name]):.0f}" if name in results else NOT_MEASURED]
             for name, case in CASES.items()]
-    return markdown([["case", "one run", "seconds"], *rows])
+    return markdown([["case", "data", "one run", "seconds"], *rows])
 
 
 def render_page(page: str, text: str, results: Results, release: str) -> str:

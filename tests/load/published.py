@@ -1,13 +1,16 @@
-"""The published figures: which cases of scripts/bench measure them, and where the pages show them."""
+"""The published figures: which cases measure them, and where the pages show them."""
 from typing import NamedTuple
 
 RUNS = 3
 
 
 class Case(NamedTuple):
-    arguments: str  # of scripts/bench
+    arguments: str  # of the program
+    data: str  # its size
     seconds: int  # roughly, of one run
     needs: tuple[str, ...] = ()  # programs, or FIREWALL
+    program: str = "scripts/bench"
+    runs: int = RUNS
 
 
 class Figure(NamedTuple):
@@ -16,10 +19,15 @@ class Figure(NamedTuple):
     where: dict[str, str]
     field: str
     unit: float
+    style: str
 
 
-def figure(case: str, row: str = "", field: str = "value", unit: float = 1, **where: str) -> Figure:
-    return Figure(case, {"row": row, **where} if row else where, field, unit)
+MEASURED, COUNTED, EXTRAPOLATED = "measured", "counted", "extrapolated"
+
+
+def figure(case: str, row: str = "", field: str = "value", unit: float = 1, style: str = MEASURED,
+           **where: str) -> Figure:
+    return Figure(case, {"row": row, **where} if row else where, field, unit, style)
 
 
 Table = list[list[str | Figure]]  # the first row has the headings
@@ -29,25 +37,35 @@ VALKEY, ETCD = ("valkey-server",), ("etcd", "etcdctl")
 
 # In the order of measuring, which is that of importance. The runs take the place of a benchmark's rounds.
 CASES = {
-    "growth": Case("growth --row new --keys 10000000 --system db0 --system db1 --system kvrocks", 250, ("kvrocks",)),
-    "values": Case("growth --row documents --row space --row large --system db0 --system db1 --system kvrocks", 185,
-                   ("kvrocks",)),
-    "cold": Case("cold --keys 200000 --seconds 2", 180, ("kvrocks", "losetup", "mkfs.ext4")),
-    "one-node": Case("peers --row valkey --keys 1000000 --seconds 2 --rounds 1", 40, VALKEY),
-    "three-nodes": Case("peers --row three-nodes --keys 1000000 --seconds 2 --rounds 1", 55, (*VALKEY, "redis-cli")),
-    "leaderboard": Case("mergeable --row leaderboard --rounds 1", 15),
-    "commands": Case("commands --row pipelines --keys 200000 --rounds 1", 30,
-                     (*VALKEY, "redis-benchmark", "redis-server", "redis-cli")),
-    "etcd": Case("linearizable --row etcd --keys 100000 --seconds 2 --rounds 1", 30,
-                 (*ETCD, "redis-server", "redis-cli")),
-    "failover": Case("linearizable --row failover --rounds 1", 30, (*ETCD, "redis-server", "redis-cli")),
-    "second-core": Case("second-core --seconds 1.5 --rounds 1", 20),
+    "growth": Case("growth --row new --keys 10000000 --system db0 --system db1 --system kvrocks",
+                   "10 million values of 100 bytes", 250, ("kvrocks",)),
+    "values": Case("growth --row documents --row space --row large --system db0 --system db1 --system kvrocks",
+                   "50 to 450 MB", 185, ("kvrocks",)),
+    "cold": Case("cold --keys 200000 --seconds 2",
+                 "200,000 values of 1,000 bytes", 180, ("kvrocks", "losetup", "mkfs.ext4")),
+    "one-node": Case("peers --row valkey --keys 1000000 --seconds 2 --rounds 1",
+                     "1 million values of 100 bytes", 40, VALKEY),
+    "three-nodes": Case("peers --row three-nodes --keys 1000000 --seconds 2 --rounds 1",
+                        "1 million values of 100 bytes", 55, (*VALKEY, "redis-cli")),
+    "leaderboard": Case("mergeable --row leaderboard --rounds 1", "20,000 members", 15),
+    "commands": Case("commands --row pipelines --keys 200000 --rounds 1",
+                     "200,000 keys or members", 30, (*VALKEY, "redis-benchmark", "redis-server", "redis-cli")),
+    "etcd": Case("linearizable --row etcd --keys 100000 --seconds 2 --rounds 1",
+                 "100,000 values of 100 bytes", 30, (*ETCD, "redis-server", "redis-cli")),
+    "failover": Case("linearizable --row failover --rounds 1",
+                     "up to 100,000 values of 100 bytes", 30, (*ETCD, "redis-server", "redis-cli")),
+    "second-core": Case("second-core --seconds 1.5 --rounds 1", "50,000 values of 32 bytes", 20),
     "many-cores": Case("many-cores --row quota --row bound-db0 --row bound-shards --row bound-leader --row idle "
-                       "--seconds 2 --rounds 1", 190, ("cc", "perf")),
-    "shards": Case("shards --row scaling --row syncs --row transfers --keys 100000 --seconds 1 --rounds 1", 25),
-    "datacenters": Case("datacenters --row latency --row visibility --row pause --seconds 1 --rounds 1", 50),
-    "sick-node": Case("outage --row hung-disk --seconds 4", 50, (*ETCD, "strace", "cc", FIREWALL)),
-    "import": Case("move --row file --keys 400000", 25, ("redis-server", "redis-cli")),
+                       "--seconds 2 --rounds 1", "up to 100,000 keys", 190, ("cc", "perf")),
+    "shards": Case("shards --row scaling --row syncs --row transfers --keys 100000 --seconds 1 --rounds 1",
+                   "100,000 keys or pairs of keys", 25),
+    "datacenters": Case("datacenters --row latency --row visibility --row pause --seconds 1 --rounds 1",
+                        "10,000 keys; for the pause, up to 200,000", 50),
+    "sick-node": Case("outage --row hung-disk --seconds 4",
+                      "up to 1 million keys", 50, (*ETCD, "strace", "cc", FIREWALL)),
+    "import": Case("move --row file --keys 400000", "400,000 keys", 25, ("redis-server", "redis-cli")),
+    "rehearsal": Case("--size 2gb", "2 GB in each of two databases", 1200,
+                      program="tests/rehearsal/rehearsal.py", runs=1),
 }
 
 GROWTH_HEADINGS = ["", "database 0", "database 1", "Kvrocks"]
@@ -59,6 +77,13 @@ COLD_REQUESTS = {"reads": "Random `GET`s", "overwrites": "Random overwrites",
 COLD_BULK = {"backup": "Backup", "refill": "Refill of a replica"}
 COLD_LOADS = {**COLD_REQUESTS, "zrange": "`ZRANGE`", **COLD_BULK, "expiry": "Writes while cold keys expire"}
 COLD_VALUES = (100, 1000)
+REHEARSAL_STEPS = {
+    "only the load": "Only the load", "stop node 1": "A node stops, and stays down", "start node 1": "It catches up",
+    "kill node 3": "A node is killed, and stays down", "start node 3": "It recovers and catches up",
+    "wipe and refill node 2": "A node refills an empty disk", "add node 4": "A fourth node joins",
+    "split database 1": "Database 1 splits into two shards", "back up in full": "A full backup",
+    "add a recovery point": "The next recovery point",
+    "restore database 1 into a spare": "A restore of database 1 into a spare database"}
 MEAN_OF_COMMANDS = figure("commands", "geometric mean, times Valkey")
 
 
@@ -74,8 +99,8 @@ def space(values: str) -> list[str | Figure]:
     return [*(figure("values", f"space of {values}, db{database}") for database in (0, 1)), ""]
 
 
-def cold(row: str, field: str, unit: float = 1) -> list[Figure]:
-    return [figure("cold", row, field, unit, system=system) for system in ("db0", "db1")]
+def cold(row: str, field: str, unit: float = 1, style: str = MEASURED) -> list[Figure]:
+    return [figure("cold", row, field, unit, style, system=system) for system in ("db0", "db1")]
 
 
 def cold_with_peer(row: str, field: str, unit: float = 1) -> list[str | Figure]:
@@ -127,11 +152,12 @@ PAGES: dict[str, dict[str, Table | str]] = {
     },
     "docs/operations.md": {
         "sizing": [
-            [*GROWTH_HEADINGS[:3]],
-            *([f"A billion keys with values of {size:,} bytes: {label}, GB", *cold(f"memory {size}", field)]
+            ["extrapolated from at most 400,000 keys", *GROWTH_HEADINGS[1:3]],
+            *([f"A billion keys with values of {size:,} bytes: {label}, GB",
+               *cold(f"memory {size}", field, style=EXTRAPOLATED)]
               for size in COLD_VALUES for label, field in (("data files", "files_gb"), ("memory", "total_gb"))),
-            ["Hours to refill a terabyte of keys and values", *cold("refill", "hours_per_tb")],
-            ["Hours to back it up, with `--rate 0`", *cold("backup", "hours_per_tb")]],
+            ["Hours to refill a terabyte of keys and values", *cold("refill", "hours_per_tb", style=EXTRAPOLATED)],
+            ["Hours to back it up, with `--rate 0`", *cold("backup", "hours_per_tb", style=EXTRAPOLATED)]],
         "setup": SETUP,
     },
     "docs/performance.md": {
@@ -236,6 +262,14 @@ PAGES: dict[str, dict[str, Table | str]] = {
             ["keys", "from an RDB file, thousand/s", "by scanning a server, thousand/s"],
             *([kind.capitalize(), *(figure("import", field=field, unit=1000, test=f"file of {kind}")
                                     for field in ("ops", "base_ops"))] for kind in ("strings", "hashes"))],
+        "rehearsal": [
+            [f"step, with {CASES['rehearsal'].data}", "seconds", "MB between nodes",
+             "slowest request, ms", "failed attempts"],
+            *([label, figure("rehearsal", step, "seconds"), figure("rehearsal", step, "sent_bytes", 1e6),
+               figure("rehearsal", step, "slowest_s", 0.001),
+               figure("rehearsal", step, "failed_attempts", style=COUNTED)] for step, label in REHEARSAL_STEPS.items()),
+            ["A restore of both into a new cluster, without load",
+             figure("rehearsal", "restore into a new cluster", "seconds"), "", "", ""]],
         "command-lines": COMMAND_LINES,
     },
     "tests/load/README.md": {

@@ -3,6 +3,7 @@
 CONTRIBUTING.md explains the output. The exit status is 1 if a step fails, a reply is wrong, or a key is lost."""
 import argparse
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -67,7 +68,7 @@ class Rehearsal:
         self.args, self.folder, self.archive = args, folder, os.path.join(folder, "archive")
         self.nodes = Nodes(os.path.join(folder, "first"), args.workers)
         self.writers, self.is_loaded = [], False  # pairs of a database and a Writer
-        self.tally, self.failures = Tally(), []
+        self.tally, self.failures, self.rows = Tally(), [], []
 
     def tool(self, *words):
         done = subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(self.nodes.port(1)), *map(str, words)],
@@ -104,6 +105,8 @@ class Rehearsal:
         self.nodes.count_traffic()
         for client in [writer for _, writer in self.writers] + readers:
             tally.add(client.take_tally())
+        self.rows.append({"row": name, "seconds": seconds, "sent_bytes": self.nodes.sent, "requests": tally.requests,
+                          "slowest_s": tally.slowest_s, "failed_attempts": sum(tally.errors.values())})
         say(ROW.format(name, f"{seconds:,.1f}", f"{self.nodes.sent / 1e6:,.0f}",
                        f"{disk_bytes(self.folder) / 1e6:,.0f}", f"{tally.requests:,}",
                        f"{1000 * tally.slowest_s:,.0f}",
@@ -233,6 +236,7 @@ def parse_arguments():
     parser.add_argument("--workers", type=int, choices=range(1, 17), metavar="N",
                         default=min(len(os.sched_getaffinity(0)), 16), help="of each node")
     parser.add_argument("--timeout", type=int, default=3600, help="seconds that a copy may take")
+    parser.add_argument("--json", type=argparse.FileType("w"), metavar="FILE", help="for the steps, if all pass")
     args = parser.parse_args()
     if not os.path.isdir(args.dir) or subprocess.check_output(["stat", "-fc%T", args.dir]).strip() == b"tmpfs":
         parser.error(f"{args.dir} is not a folder on a disk")
@@ -258,6 +262,9 @@ def main():
     if rehearsal.failures:
         sys.exit(f"the rehearsal has failed; the nodes' logs are in {folder}")
     shutil.rmtree(folder)
+    if args.json:
+        with args.json:
+            json.dump(rehearsal.rows, args.json)
     say("the rehearsal has passed: no reply was wrong, and no key is lost")
 
 

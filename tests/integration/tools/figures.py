@@ -19,7 +19,7 @@ figures = types.ModuleType("figures")
 figures.__file__ = os.path.join(ROOT, "scripts", "figures")
 importlib.machinery.SourceFileLoader("figures", figures.__file__).exec_module(figures)
 
-from figure_pages import PART, with_range  # noqa: E402
+from figure_pages import PART, estimate, with_range  # noqa: E402
 from published import CASES, PAGES, PLOT_PAGE, figures_of  # noqa: E402
 
 # Each case's only argument is its name. Its calls return the three samples in turn.
@@ -53,7 +53,8 @@ def checkout():
                 (root / f"scripts/{name}-{number}").write_text(sample(name, value))
         setup = {"programs": "first", "machine": "a sample machine", "peers": ["Peer 1.2.3"]}
         with mock.patch.multiple(figures, ROOT=root, RESULTS=root / "results", RELEASE="9.9.9",
-                                 CASES={name: each._replace(arguments=name) for name, each in CASES.items()},
+                                 CASES={name: each._replace(arguments=name, program="scripts/bench")
+                                        for name, each in CASES.items()},
                                  obstacles=lambda _: [], setup_of=lambda _: setup):
             yield root
 
@@ -66,8 +67,8 @@ def run(*arguments):
         return figures.main(list(arguments)), calls.read_text().split()[before:]
 
 
-def thrice(*names):
-    return [name for name in names for _ in range(3)]
+def runs_of(*names):
+    return [name for name in names for _ in range(1 if name == "rehearsal" else 3)]
 
 
 @case
@@ -81,18 +82,21 @@ def the_markers_of_the_pages_match_the_table():
 @case
 def the_pages_get_median_range_and_setup_and_keep_their_prose():
     with checkout() as root:
-        equal(run(), (0, thrice(*CASES)))
+        equal(run(), (0, runs_of(*CASES)))
         for page in (*PAGES, PLOT_PAGE):
             text = (root / page).read_text()
             equal([word for word in ("9.9.9", "a sample machine", "Peer 1.2.3") if word not in text], [], page)
         for page in PAGES:
             text = (root / page).read_text()
-            assert "| **2.00** (1.00–7.00) |" in text and "| not measured" not in text and "FLOOR" not in text, page
+            cell = "| about 2 |" if page == "docs/operations.md" else "| **2.00** (1.00–7.00) |"
+            assert cell in text and "| not measured" not in text and "FLOOR" not in text, page
             equal(PART.sub("", text), PART.sub("", Path(ROOT, page).read_text()))
         line, band = ({float(point.split(",")[1]) for point in
                        ElementTree.parse(root / PLOT_PAGE).find("{*}" + shape).get("points").split()}
                       for shape in ("polyline", "polygon"))
         assert min(band) < min(line) == max(line) < max(band)
+        assert "| **7.00** | **7.00** | **7.00** | **7** |" in (root / "docs/performance.md").read_text()
+    equal([estimate([value]) for value in (1178, 31.6, 5.49)], ["about 1,200", "about 32", "about 5.5"])
     equal(with_range([1234.4, math.inf, 12.34]), "**1,234** (12.3–∞)")
 
 
@@ -104,9 +108,9 @@ def only_missing_named_or_outdated_runs_are_measured():
         equal(run("--render"), (0, []))
         (root / "results/etcd-2.json").write_text('{"release": "9.')
         equal(run(), (0, ["etcd"]))
-        equal(run("shards"), (0, thrice("shards")))
+        equal(run("shards"), (0, runs_of("shards")))
         figures.setup_of("growth")["programs"] = "rebuilt"
-        equal(run(), (0, thrice(*CASES)))
+        equal(run(), (0, runs_of(*CASES)))
 
 
 @case
@@ -118,7 +122,8 @@ def results_of_another_load_or_release_are_not_shown():
         assert "not measured" in (root / PLOT_PAGE).read_text()
         figures.RELEASE = "10.0.0"
         equal(run("--render"), (1, []))
-        equal([page for page in PAGES if "**2.00**" in (root / page).read_text()], [])
+        equal([page for page in PAGES for cell in ("**2.00**", "| about 2 |")
+               if cell in (root / page).read_text()], [])
 
 
 @case
@@ -127,7 +132,7 @@ def a_case_that_exits_or_lacks_a_figure_or_has_errors_fails_alone():
         (root / "scripts/growth-2").unlink()
         (root / "scripts/etcd-2").write_text("")
         (root / "scripts/shards-2").write_text(sample("shards", 2, errors=1))
-        equal(run(), (1, thrice(*CASES)))
+        equal(run(), (1, runs_of(*CASES)))
         parts = PART.finditer((root / "docs/performance.md").read_text())
         equal([part[1] for part in parts if "not measured" in part[0]], ["growth", "etcd", "shards", "command-lines"])
 
