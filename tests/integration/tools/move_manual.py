@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows "In ten minutes" of docs/migration.md as printed, while a job queue runs. Only ports and paths differ."""
+"""Follows docs/replace-redis.md as printed, while a job queue runs. Only ports and paths differ."""
 import contextlib
 import os
 import re
@@ -8,10 +8,12 @@ import subprocess
 import threading
 
 from lib import BUILD, PATIENT, ROOT, SLOW_WATCHDOG, TRANSIENT, Error, Redis, case, equal, eventually, finish, free_base
-from lib_move import FILES, server
+from lib_move import FILES
+from lib_page import read_page, steps
 
-BASE = free_base(3)
-ENVIRONMENT = {**os.environ, "CLOCKWISE_CLUSTER": os.path.join(FILES.name, "cluster")}
+BASE = free_base(4)
+REDIS_PORT = BASE + 400
+ENVIRONMENT = {**os.environ, "CLOCKWISE_CLUSTER": os.path.join(FILES.name, "cluster"), "TMPDIR": FILES.name}
 
 # Each script may be repeated after an unknown outcome. A repeated write of the import still shows in "done".
 ENQUEUE = """if redis.call('HSETNX', 'job:' .. ARGV[1], 'state', 'new') == 1 then
@@ -66,16 +68,13 @@ class Queue:
         equal(jobs, list(range(self.enqueued)))
 
 
-def steps_of_the_manual(redis_port):
-    """{title: [(command, lines of output)]}"""
-    with open(os.path.join(ROOT, "docs", "migration.md")) as f:
-        text = f.read().split("## In ten minutes")[1].split("\n## ")[0]
-    local = {"6379": redis_port, "7100": BASE + 100, "build/": BUILD + "/",
-             "cluster up": f"cluster up -b {BASE} -w 1 -o {PATIENT} -o {SLOW_WATCHDOG}"}
-    parts = re.split(r"^\*\*([\w ]+)\.?\*\*", re.sub("|".join(local), lambda m: str(local[m[0]]), text), flags=re.M)
-    return {title: [(command, output.splitlines())
-                    for command, output in re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", body, re.M)]
-            for title, body in zip(parts[1::2], parts[2::2])}
+def sections_of_the_page():
+    """{title: [(command, output)]}"""
+    local = {"6390": REDIS_PORT, **{f"7{k}00": BASE + 100 * k for k in (1, 2, 3)}, "build/": BUILD + "/",
+             "cluster up": f"cluster up -b {BASE} -w 1 -o {PATIENT} -o {SLOW_WATCHDOG}",
+             "redis-cli": "redis-cli --no-raw"}
+    page = re.sub("|".join(local), lambda m: str(local[m[0]]), read_page("docs/replace-redis.md"))
+    return {section.split("\n")[0]: steps(section) for section in page.split("\n## ") if steps(section)}
 
 
 def without_figures(line):
@@ -87,9 +86,9 @@ def start(command):
                             stderr=subprocess.STDOUT)
 
 
-def prints(process, lines):
+def prints(process, output):
     seen = [""]
-    for line in lines:
+    for line in output.splitlines():
         while without_figures(seen[-1]) != without_figures(line):
             seen.append(process.stdout.readline())
             assert seen[-1], f"{process.args}: no {line!r} in {seen}"
@@ -102,32 +101,42 @@ def succeeds(process):
 
 
 def run(commands):
-    for command, lines in commands:
+    for command, output in commands:
         process = start(command)
-        prints(process, lines)
+        if command.startswith("redis-cli"):
+            equal(process.stdout.read(), output, f"{command}:")
+        else:
+            prints(process, output)
         succeeds(process)
 
 
 @case
 def the_path_of_the_manual_loses_no_job():
-    with server("--repl-diskless-sync-delay", 0) as port, contextlib.ExitStack() as cleanup:
-        steps, queue = steps_of_the_manual(port), Queue()
-        equal(list(steps), ["Install", "Follow", "Switch", "Verify", "Kill a node", "Go back"])
-        cleanup.callback(run, [("scripts/cluster down", [])])
-        run(steps["Install"])
-        with queue.running(port):
-            (command, lines), = steps["Follow"]
+    sections, queue = sections_of_the_page(), Queue()
+    equal(list(sections),
+          ["Start a Redis", "Start Clockwise", "Copy the data", "Switch", "Kill a node", "Go back", "Clean up"])
+    with contextlib.ExitStack() as cleanup:
+        (command, _), *writes = sections["Start a Redis"]
+        cleanup.callback(start(command.removesuffix("&")).kill)
+        eventually("Redis answers", lambda: start(f"redis-cli -p {REDIS_PORT} PING").communicate()[0] == "PONG\n")
+        run(writes)
+        cleanup.callback(lambda: start("scripts/cluster down").communicate())
+        run(sections["Start Clockwise"])
+        with queue.running(REDIS_PORT):
+            (command, output), *writes = sections["Copy the data"]
             tool = start(command)
             cleanup.callback(tool.kill)
-            prints(tool, lines)
+            prints(tool, output)
+            run(writes)
         tool.send_signal(signal.SIGINT)
         succeeds(tool)
-        run(steps["Verify"])
-        with queue.running(BASE + 100):
-            run(steps["Kill a node"])
-        run(steps["Go back"])
-        with queue.running(port):
+        run(sections["Switch"])
+        with queue.running(BASE + 200):
+            run(sections["Kill a node"])
+        run(sections["Go back"])
+        with queue.running(REDIS_PORT):
             print(f"# {queue.enqueued} jobs; errors: {queue.errors}")
+        run(sections["Clean up"])
 
 
 finish()
