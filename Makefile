@@ -148,6 +148,8 @@ help:
 	@echo 'make record-valkey record the replies of valkey-server 9 for the tests on machines without it'
 	@echo 'make test-monitoring  check the metrics, alert rules and dashboard with promtool'
 	@echo 'make test-page     test the status page in Chromium; make screenshot renews docs/status-page.png'
+	@echo 'make docs          install missing packages, build the manual as a site with search into build/docs'
+	@echo 'make test-docs     test that site and its search in Chromium'
 	@echo 'make lint          check formatting, includes and linked symbols; run clang-tidy, flake8, mypy, ShellCheck and ESLint'
 	@echo 'make lint-deep     run the deep analysis of clang-tidy on all files, and not only on those that changed last'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
