@@ -17,7 +17,7 @@ enum { HELD = 4 * REPAIR_RUNS };
 /* Answers of a worker to its antientropyd, until what they tell is durable. */
 struct held_answer {
     bool used;
-    uint64_t lsn, serial;
+    uint64_t lsn, serial, made_us;
     struct letter *answer, *asked;
 };
 
@@ -236,7 +236,7 @@ static void hold(struct worker *w, uint64_t serial, uint64_t lsn, const struct r
 
         if (h->used)
             continue;
-        *h = (struct held_answer){true, lsn, serial, letter_make(answer), asked};
+        *h = (struct held_answer){true, lsn, serial, w->sim->now, letter_make(answer), asked};
         if (i == w->held->count)
             w->held->count++;
         return;
@@ -309,7 +309,7 @@ void repair_turn(struct worker *w)
         h->used = false;
         if (h->answer->m.kind == REPAIR_MERGED && h->answer->m.u.MERGED.status == 0)
             check_merged(w->sim, w->node, r->up ? run_of_serial(r, h->serial) : NULL,
-                         &h->asked->m.u.MERGE, h->answer->m.u.MERGED.took);
+                         &h->asked->m.u.MERGE, h->answer->m.u.MERGED.took, h->made_us);
         free(h->asked);
         answer_later(r, h->serial, h->answer);
     }

@@ -101,7 +101,7 @@ void check_agreed(struct run *r);
 /* The objects of a MERGE are on the disk of the node whose answer goes out, unless they fill it; run: what it was for,
  * or NULL if that has been given up. */
 void check_merged(struct sim *s, unsigned node, const struct run *run, const struct repair_MERGE *m,
-                  struct slice took);
+                  struct slice took, uint64_t merged_us);
 /* A surplus vnode is about to go. */
 void check_surplus(struct sim *s, unsigned node, unsigned partition);
 

@@ -172,7 +172,7 @@ static void check_in_vain(struct sim *s, unsigned node, const struct run *run, u
 }
 
 void check_merged(struct sim *s, unsigned node, const struct run *run, const struct repair_MERGE *m,
-                  struct slice took)
+                  struct slice took, uint64_t merged_us)
 {
     struct slice objects = m->objects;
     size_t at = 0;
@@ -191,7 +191,9 @@ void check_merged(struct sim *s, unsigned node, const struct run *run, const str
         ASSERT(object_open(&opened, slice_of(b->bytes, len)) == 0);
         while (!slice_equal(opened.key, s->key[k].slice))
             k++;
+        /* The disk may have lost the record while the answer waited for a sync. The vnode then has a new ID. */
         if (k < s->keys && took.data[i] <= REPAIR_TOOK_SAME &&
+            s->node[node].disk.mended_us[k] <= merged_us &&
             s->node[node].disk.vnode[s->key[k].partition].id != 0 && !holds(s, node, k, b))
             sim_fail(s, "%s: node %u says that it has what anti-entropy brought, and has not",
                      s->key[k].name, node);
