@@ -7,6 +7,7 @@
 #include "core/coord/coord_remote.h"
 #include "core/coord/coord_rmw.h"
 #include "core/coord/coord_update.h"
+#include "core/object/mergeable_paged.h"
 #include "core/object/object_patch.h"
 
 /* The hooks. */
@@ -192,6 +193,8 @@ static int send_patch(struct coord *c, struct request *r, uint8_t target, uint8_
     while (rc == 0 && !(s.flags & SIBLING_MERGEABLE && mergeable_is_paged(s.value)))
         rc = object_next(written, &cursor, &s) ? 0 : -ERR_NOTFOUND;
     rc = rc != 0 ? rc : object_patch_encode(written->key, &s, &patch);
+    if (rc == MERGEABLE_HAS_NO_PATCH && !COORD_BUG(PULL_NOT_AWAITED))
+        put_await_pull(&r->u.put, target);
     struct msg m = {
         .kind = MSG_MERGE,
         .u.MERGE = {.request = r->id,

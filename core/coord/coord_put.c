@@ -707,6 +707,7 @@ static int send_object(struct coord *c, struct request *r, const struct put_acti
     m.u.MERGE.object = c->object;
     if (a->primary != PUT_NOBODY) {
         m.u.MERGE.hint = slice_of(c->view->members[r->member[a->primary]].id.b, NODE_ID_BYTES);
+        m.u.MERGE.repair = r->u.put.pulling >> a->target & 1; /* as for a blocking read repair */
         coord_count(c, COORD_FALLBACK_WRITE, !whole);
     }
     if (delta_cache_takes(&c->deltas, c->object))

@@ -6,6 +6,8 @@
 
 #include <string.h>
 
+#define PULL_AGAIN_US 50000u
+
 void put_init(struct put *p, const struct put_setup *setup)
 {
     ASSERT(setup->count <= LIMIT_WALK && setup->primaries >= 1);
@@ -419,6 +421,15 @@ bool put_can_spare(const struct put *p, uint8_t target, uint32_t unreachable)
     int count = __builtin_popcount(sure & first_list(p));
 
     return !s->awaits_all && s->also == 0 && count >= s->w && count >= s->pw;
+}
+
+/* Each refusal brings in the next fallback, and they must not all copy a large collection. */
+void put_await_pull(struct put *p, uint8_t target)
+{
+    if (target >= p->setup.primaries && __builtin_popcount(p->pulling) < p->setup.w)
+        p->pulling |= 1u << target;
+    p->patience_us = p->setup.deadline_us;
+    p->setup.again_us = PULL_AGAIN_US;
 }
 
 uint64_t put_due(const struct put *p)

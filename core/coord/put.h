@@ -74,6 +74,7 @@ struct put {
     bool closed;
     uint8_t state[LIMIT_WALK];     /* enum put_target_state */
     uint8_t holds_for[LIMIT_WALK]; /* fallback: the primary in whose place it stands */
+    uint32_t pulling;              /* bits of the fallbacks that must pull a collection's pages */
     uint64_t slow_us;              /* when silent targets are replaced; UINT64_MAX: none waits */
     uint64_t again_us;    /* when failed targets are tried again; UINT64_MAX: not planned */
     uint64_t patience_us; /* until when that is done */
@@ -128,6 +129,9 @@ void put_step(struct put *p, struct put_event event, uint64_t now_us, struct put
 /* Can the quorum be made without this primary, by those that have given no reason to doubt it? unreachable: bits of
  * indices. */
 bool put_can_spare(const struct put *p, uint8_t target, uint32_t unreachable);
+
+/* Before its PUT_ON_FAIL: the target can acknowledge only after it has pulled pages. It is tried again until the deadline. */
+void put_await_pull(struct put *p, uint8_t target);
 
 /* When PUT_ON_TIME is due, UINT64_MAX for never. */
 uint64_t put_due(const struct put *p);

@@ -303,9 +303,18 @@ void mergeable_make_patch(struct mergeable *s)
         return;
     struct mergeable_part *part = s->paged->parts, old = *part;
 
+    /* Without the reset totals in a removed tree, a concurrent increment would bring back its whole run. */
+    if (s->paged->removed_count > 0 && !COORD_BUG(PATCH_OMITS_REMOVED_TREE))
+        mergeable_fail(s, MERGEABLE_HAS_NO_PATCH);
     s->paged->removed_count = 0;
     if (!page_id_is_set(&old.members.root))
         return; /* the edits are all its members */
+    /* The string needs the state's own version vector, so the patch leaves it out. Beside an empty tree, it may be what was written. */
+    if (old.size == 0)
+        mergeable_fail(s, MERGEABLE_HAS_NO_PATCH);
+    if (s->error != 0)
+        return;
+    s->base_time = s->cell_count = 0;
     *part = (struct mergeable_part){.ahead = mergeable_vector_join(s, old.seen, old.ahead)};
     if (!COORD_BUG(PATCH_RAISES_VECTOR))
         s->actor_count = 0;

@@ -119,6 +119,9 @@ void mergeable_prune_removed(struct mergeable *s, uint64_t horizon_ms);
  * brings those members up to date, and leaves all others alone. */
 void mergeable_make_patch(struct mergeable *s);
 
+/* Its failure if the edits cannot describe the write without the pages. */
+#define MERGEABLE_HAS_NO_PATCH (-ERR_BEHIND)
+
 /* Reading by rank. Hashes and sets are in the order of the member tree. Failures are in s->error. */
 
 /* The member is valid during the call. Returns false to stop. */

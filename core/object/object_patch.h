@@ -10,7 +10,7 @@
 
 #include "core/object/receipt.h"
 
-/* Append the patch for a sibling whose state is paged. */
+/* Append the patch for a sibling whose state is paged. It may fail with MERGEABLE_HAS_NO_PATCH. */
 int object_patch_encode(struct slice key, const struct sibling *sibling, struct buf *out);
 
 static inline bool object_is_patch(const struct object *o)

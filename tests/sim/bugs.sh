@@ -151,6 +151,8 @@ PATCH_NOT_SENT 6 : failed with NOQUORUM although nothing is broken
 LAG_NOT_TOLD 40 : no order of 1 requests explains
 PATCH_DROPPED 6 : no order of 0 requests explains
 PATCH_RAISES_VECTOR 6 : no order of 0 requests explains
+PATCH_OMITS_REMOVED_TREE 6 --scene removed-tree : has .*, and its history gives
+PULL_NOT_AWAITED 6 --scene removed-tree : failed with NOQUORUM
 QUERY_BEHIND 40 : runs the query of request .* on an older version
 READ_AWAITS_ITSELF 6 --scene lagging-reader : acks.head != c->acks.tail
 LATE_PATCH_IS_DEAD 6 --scene late-patch : the scene has lost an acknowledged member

@@ -8,7 +8,6 @@
 /* The name, what is counted, and why it is excused. */
 #define EXCUSES(X)                                                                                 \
     X(LATE_VALUE, "values", "a sibling came from behind the tombstone horizon")                    \
-    X(PATCHED_VALUE, "values", "a patch lacks the removed tree of a DEL")                          \
     X(LATE_WRITE, "acknowledged writes", "lost, because no primary had them within hint_age")      \
     X(LATE_REPLY, "replies", "late, because a job of their key made progress")                     \
     X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \

@@ -22,10 +22,8 @@ enum { SPLIT_WRITES = 16 };
 struct history {
     struct model model;
     struct bits events; /* of the key */
-    /* Removed adds of whose removal the state may have no record. */
-    struct bits pruned;    /* it was behind a coordinator's horizon */
-    struct bits unpatched; /* it is in a tree that a patch does not bring */
-    bool late, patched;    /* the last join has differed from the model for one of these reasons */
+    struct bits pruned; /* adds whose removal was behind a coordinator's horizon */
+    bool late;          /* the last join has differed from the model because of the horizon */
 };
 
 struct history_key {
@@ -33,11 +31,9 @@ struct history_key {
     unsigned commands; /* drawn so far */
     struct model_adds adds;
     struct bits beginnings; /* events that created the key, or left a plain sibling */
-    struct bits patched;    /* adds that a patch has brought */
     unsigned count;
     unsigned joins;                   /* in a row */
-    struct bits with_removed_trees;   /* events */
-    uint32_t changed[SIM_EVENTS];     /* members, as in struct wire_edits */
+    uint32_t changed[SIM_EVENTS];     /* members, as in wire_edited_members() */
     struct history after[SIM_EVENTS]; /* each event of the key */
 };
 
@@ -144,7 +140,7 @@ static void add_to_dispute(struct dispute *d, const struct history *sibling)
 
     for (unsigned i = 0; i < SIM_WORDS; i++) {
         d->live.w[i] |= m->seen.w[i] & ~m->removed.w[i];
-        d->recorded.w[i] |= m->removed.w[i] & ~sibling->pruned.w[i] & ~sibling->unpatched.w[i];
+        d->recorded.w[i] |= m->removed.w[i] & ~sibling->pruned.w[i];
     }
 }
 
@@ -157,17 +153,15 @@ static void settle_dispute(struct sim *s, unsigned k, struct slice object, uint6
     struct bits open = {{0}};
     bool any = false;
 
-    for (unsigned i = 0; i < SIM_WORDS; i++) {
+    for (unsigned i = 0; i < SIM_WORDS; i++)
         h->pruned.w[i] &= ~d->recorded.w[i];
-        h->unpatched.w[i] &= ~d->recorded.w[i];
-    }
     for (unsigned i = 0; i < adds->count; i++) {
         unsigned e = adds->add[i].event;
 
         if (bits_has(&d->live, i) &&
             (model_is_live(&h->model, i)
                  ? bits_has(&s->key[k].buried, e) || bits_has(&s->key[k].stranded, e)
-                 : bits_has(&h->pruned, i) || bits_has(&h->unpatched, i))) {
+                 : bits_has(&h->pruned, i))) {
             bits_add(&open, i);
             any = true;
         }
@@ -179,10 +173,9 @@ static void settle_dispute(struct sim *s, unsigned k, struct slice object, uint6
     for (unsigned i = 0; i < adds->count; i++) {
         if (!bits_has(&open, i) || bits_has(&live, i) == model_is_live(&h->model, i))
             continue;
-        *(bits_has(&h->unpatched, i) ? &h->patched : &h->late) = true;
+        h->late = true;
         bits_set(&h->model.removed, i, !bits_has(&live, i));
         bits_set(&h->pruned, i, !bits_has(&live, i));
-        bits_set(&h->unpatched, i, false);
     }
 }
 
@@ -221,7 +214,6 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
         model_join(&h->model, &m);
         bits_join(&h->events, &own->events);
         bits_join(&h->pruned, &own->pruned);
-        bits_join(&h->unpatched, &own->unpatched);
     }
     if (model_has_expired(&h->model, now_ms))
         expire(s, k, h);
@@ -250,9 +242,8 @@ static void compare(struct sim *s, unsigned k, const struct history *h, struct s
     wire_describe(s, k, object, now_ms, found);
     if (s->options.log)
         printf("           %s: %s has %s%s\n", s->key[k].name, what, found,
-               h->late || h->patched ? " (excused)" : "");
+               h->late ? " (excused)" : "");
     excuse_if(EXCUSE_LATE_VALUE, h->late);
-    excuse_if(EXCUSE_PATCHED_VALUE, h->patched);
     if (strcmp(expected, found) != 0)
         sim_fail(s, "%s: %s has \"%s\", and its history gives \"%s\"", s->key[k].name, what, found,
                  expected);
@@ -275,28 +266,24 @@ static void load_patch(struct sim *s, unsigned k, struct dot dot, struct slice s
 {
     const struct history_key *key = key_of(s, k);
     const struct history *whole = history_of(s, k, dot);
-    uint32_t members = wire_edits_of(state).members;
-    bool lacks_resets = bits_has(&key->with_removed_trees, event_of(s, k, dot));
+    uint32_t members = wire_edited_members(state);
 
     *h = *whole;
     h->events = h->model.seen = h->model.removed = (struct bits){{0}};
+    if (members != WIRE_EVERYTHING)
+        h->model.string_time = 0;
     for (unsigned e = 0; e < key->count; e++)
         if (bits_has(&whole->events, e) && (key->changed[e] & ~members) == 0)
             bits_add(&h->events, e);
     for (unsigned i = 0; i < key->adds.count; i++) {
         const struct model_command *c = &key->adds.add[i].command;
-        bool of_string = c->type == MERGEABLE_STRING;
+        bool included =
+            c->type == MERGEABLE_STRING ? members == WIRE_EVERYTHING : members >> c->member & 1;
 
-        if (!bits_has(&whole->model.seen, i) || !(of_string || members >> c->member & 1))
+        if (!bits_has(&whole->model.seen, i) || !included)
             continue;
         bits_add(&h->model.seen, i);
-        if (!bits_has(&whole->model.removed, i))
-            continue;
-        bits_add(&h->model.removed, i);
-        /* The documented limit: a patch lacks the removed tree of an earlier DEL. */
-        if (of_string ? members != WIRE_EVERYTHING
-                      : lacks_resets && (c->op == MODEL_INCREMENT || bits_has(&key->patched, i)))
-            bits_add(&h->unpatched, i);
+        bits_set(&h->model.removed, i, bits_has(&whole->model.removed, i));
     }
 }
 
@@ -505,7 +492,6 @@ static void add_patch(struct sim *s, unsigned node, unsigned k, struct slice obj
 
     load_patch(s, k, s->write[event->write].history->patch, state_of(object, event->dot), h);
     event->restores = h->events;
-    bits_join(&key->patched, &h->model.seen);
     key->count++;
     check_value(s, node, k, object, "a replica with a patch");
 }
@@ -519,7 +505,7 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
     struct mergeable_write write = {event->dot, event->time, node_wall_ms(s, node)};
     struct history *h = &key->after[key->count];
     unsigned first = key->adds.count;
-    struct wire_edits edits = wire_edits_of(state_of(object, event->dot));
+    uint32_t edited = wire_edited_members(state_of(object, event->dot));
     char reply[MODEL_TEXT];
 
     if (dot_equal(w->history->job.dot, event->dot))
@@ -534,11 +520,9 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
     key->joins = w->internal ? key->joins + 1 : 0;
     if (key->joins > JOINS_IN_A_ROW)
         sim_fail(s, "%s: the replicas never stop joining", s->key[k].name);
-    key->changed[key->count] = edits.members == WIRE_EVERYTHING
+    key->changed[key->count] = edited == WIRE_EVERYTHING
                                    ? WIRE_EVERYTHING
                                    : changed_members(&key->adds, &before, &h->model);
-    if (edits.has_removed_trees)
-        bits_add(&key->with_removed_trees, key->count);
     for (unsigned i = first; i < key->adds.count; i++)
         key->adds.add[i].event = key->count;
     if (h->model.created == write.time || object.data[0] != OBJECT_FORMAT_MERGEABLE)

@@ -37,16 +37,10 @@ void wire_describe(struct sim *s, unsigned key, struct slice object, uint64_t no
 
 void wire_log(const struct sim *s, unsigned key, const struct model_request *request);
 
-/* What an encoded state has without its pages. */
-struct wire_edits {
-    uint32_t
-        members; /* a bit for each; WIRE_EVERYTHING unless it has a tree or is the patch of one */
-    bool has_removed_trees;
-};
-
 #define WIRE_EVERYTHING UINT32_MAX
 
-struct wire_edits wire_edits_of(struct slice state);
+/* A bit for each member that an encoded state has without its pages. WIRE_EVERYTHING unless it has a tree or is the patch of one. */
+uint32_t wire_edited_members(struct slice state);
 
 /* Those of the `wanted` adds that count in the value of an encoded object. */
 struct bits wire_live_adds(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,

@@ -187,7 +187,7 @@ static void fill(struct sim *s, struct race *race, enum mergeable_type type)
     static struct object o;
 
     ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
-    if (wire_edits_of(o.first.value).members == WIRE_EVERYTHING)
+    if (wire_edited_members(o.first.value) == WIRE_EVERYTHING)
         sim_fail(s, "%s has no tree", s->key[race->key].name);
 }
 

@@ -66,9 +66,11 @@ static void set_members(struct sim *s, unsigned place, unsigned first, unsigned 
         run_command(s, place, MODEL_ASSIGN, member);
 }
 
-static void expect_member(struct sim *s, unsigned place, unsigned replicas, unsigned member)
+/* Returns the whole value, as wire_describe() does. */
+static const char *expect_member(struct sim *s, unsigned place, unsigned replicas, unsigned member)
 {
-    char found[MODEL_TEXT], wanted[MODEL_TEXT] = "";
+    static char found[MODEL_TEXT];
+    char wanted[MODEL_TEXT] = "";
 
     client_check_one(s, KEY, node_of(s, place), replicas);
     const struct blob *object = await_success(s)->reply_object;
@@ -77,6 +79,7 @@ static void expect_member(struct sim *s, unsigned place, unsigned replicas, unsi
     model_print(wanted, " %s=", model_name(MERGEABLE_HASH, member));
     if (strstr(found, wanted) == NULL)
         sim_fail(s, "the scene has lost an acknowledged member, and ends with \"%s\"", found);
+    return found;
 }
 
 /* The coordinator of a read with blocking repair cannot get the pages, so a fallback must count in its place. */
@@ -139,6 +142,33 @@ static void play_deleted_patch(struct sim *s)
     expect_member(s, FIRST, 3, FILLED);
 }
 
+static void end_stall(struct sim *s, const struct event *e)
+{
+    (void)e;
+    s->pages_stalled = 0;
+}
+
+/* A DEL resets a run that another primary continues meanwhile. Only a fallback's copy of the DEL survives. */
+static void play_removed_tree(struct sim *s)
+{
+    run_command(s, FIRST, MODEL_INCREMENT, LAST_MEMBER);
+    set_members(s, FIRST, 0, LAST_MEMBER);
+    pass_time(s, SEC(1));
+    s->amnesiacs = 1u << node_of(s, SECOND);
+    run_only(s, PLACE(SECOND) | PLACE(FALLBACK));
+    s->pages_stalled = 1u << node_of(s, FALLBACK);
+    sim_after(s, MS(700), end_stall, NULL, 0, 0);
+    run_command(s, SECOND, MODEL_DEL, 0);
+    run_only(s, 0);
+    disk_wipe(s, node_of(s, SECOND));
+    run_only(s, PLACE(FIRST) | PLACE(THIRD));
+    run_command(s, FIRST, MODEL_INCREMENT, LAST_MEMBER);
+    run_only(s, ALL_NODES);
+    pass_time(s, LONG_US);
+    if (strstr(expect_member(s, FIRST, 3, LAST_MEMBER), "expiry 0 w=7") == NULL)
+        sim_fail(s, "the scene has lost an acknowledged DEL");
+}
+
 /* With N=2, the second primary lags during a write. Then the first one loses its disk. */
 static void play_two_primaries(struct sim *s)
 {
@@ -168,6 +198,7 @@ static const struct scene {
     {"late-patch", play_late_patch, 3, false, 4000},
     {"stale-primaries", play_stale_primaries, 3, false, 4000},
     {"deleted-patch", play_deleted_patch, 3, false, 60000},
+    {"removed-tree", play_removed_tree, 3, false, 60000},
     {"two-primaries", play_two_primaries, 2, false, 60000},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };

@@ -208,30 +208,29 @@ static void describe_member(const struct mergeable *state, struct slice name, st
         model_print(text, "%.*s", (int)bytes.len, bytes.data);
 }
 
-struct wire_edits wire_edits_of(struct slice encoded)
+uint32_t wire_edited_members(struct slice encoded)
 {
-    struct wire_edits edits = {.members = WIRE_EVERYTHING};
+    uint32_t members = WIRE_EVERYTHING;
     struct mergeable state = {0};
     uint8_t hash[sizeof(uint64_t)];
 
     if (!mergeable_is_paged(encoded))
-        return edits;
+        return members;
     mergeable_begin_paged(&state);
     mergeable_join(&state, encoded);
     ASSERT(state.error == 0);
     const struct mergeable_part *part = state.paged->parts;
 
-    edits.has_removed_trees = state.paged->removed_count > 0;
     if (page_id_is_set(&part->members.root) ||
         (part->ahead.count > 0 && part->origin.vnode == 0 && state.actor_count == 0))
-        edits.members = 0;
+        members = 0;
     for (unsigned i = 0; i < MODEL_MEMBERS; i++) {
         store_be64(hash, mergeable_hash(slice_str(model_name(MERGEABLE_SET, i))));
         if (page_tree_find_edit(&part->members, slice_of(hash, sizeof hash)) != NULL)
-            edits.members |= 1u << i;
+            members |= 1u << i;
     }
     mergeable_free(&state);
-    return edits;
+    return members;
 }
 
 /* The members of one tree, sorted by name. */
