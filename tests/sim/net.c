@@ -63,6 +63,13 @@ static void lose(struct sim *s, struct flight *f)
     free(f);
 }
 
+/* The source's link has refused or dropped a message. The puller's own link may be sound, so only its timeout tells it. */
+static void note_lost_answer(struct sim *s, const struct msg *m)
+{
+    if (m->kind == MSG_PAGES)
+        s->net.pages_lost_at = s->now;
+}
+
 static void deliver(struct sim *s, const struct event *e)
 {
     struct flight *f = e->p;
@@ -71,6 +78,8 @@ static void deliver(struct sim *s, const struct event *e)
     if (node_defer(s, f->to_node, e))
         return;
     if (stream_of(s, f)->generation != f->generation || !to->up) {
+        if (to->up && s->node[f->from_node].worker[f->from_worker].up)
+            note_lost_answer(s, &f->m);
         free(f);
         return;
     }
@@ -179,10 +188,13 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
     struct sim *s = from->sim;
     struct stream *stream = &s->net.stream[from->node][from->index][node][worker];
 
+    if (!stream->up || !stream->live)
+        note_lost_answer(s, m);
     if (!stream->up || (stream->leaving && m->kind == MSG_PUT))
         return -ERR_UNAVAILABLE;
     if (node != from->node && !s->calm && s->chaos && rand_below(sim_rand(s), 5000) == 0) {
         stream->changed_at = s->now;
+        note_lost_answer(s, m);
         return -ERR_BUSY;
     }
     if (node_is_remote(s, from->node, node))
