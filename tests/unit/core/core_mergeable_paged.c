@@ -460,6 +460,28 @@ static void patches_join_in_any_order_and_across_gaps(void **state)
     }
 }
 
+static void a_patch_brings_no_part_of_a_removal(void **state)
+{
+    struct buf patch = {0};
+
+    (void)state;
+    run(&paged[0], "SET k 10");
+    run(&paged[0], "INCR k");
+    take(&paged[1], &paged[0]);
+    run(&paged[0], "DEL k");
+    run(&paged[0], "ZINCRBY k 1 run");
+    fill(&paged[0], "ZADD", "1 m", 60);
+    run(&paged[0], "ZREM k m0");
+    assert_int_equal(object_patch_encode(slice_str("k"), &paged[0].o.first, &patch), 0);
+    add_patch(&paged[1], buf_slice(&patch));
+    assert_string_equal(run(&paged[1], "INCR k"), ":12\r\n");
+    take(&paged[2], &paged[0]);
+    run(&paged[2], "DEL k");
+    assert_int_equal(object_patch_encode(slice_str("k"), &paged[2].o.first, &patch),
+                     MERGEABLE_HAS_NO_PATCH);
+    buf_free(&patch);
+}
+
 static void removals_are_pruned_behind_the_horizon(void **state)
 {
     struct mergeable s;
@@ -505,6 +527,7 @@ int main(void)
                                        TEST(a_hash_that_is_read_whole_keeps_its_order),
                                        TEST(the_best_of_concurrent_scores_wins),
                                        TEST(patches_join_in_any_order_and_across_gaps),
+                                       TEST(a_patch_brings_no_part_of_a_removal),
                                        TEST(removals_are_pruned_behind_the_horizon)};
     const char *seed = getenv("SEED");
 
