@@ -1,13 +1,11 @@
 /* Parses and formats numbers as Redis does. Pure. */
 #include "base/number.h"
 
-#include "base/check.h"
 #include "base/decimal.h"
 
 #include <ctype.h>
 #include <errno.h>
 #include <math.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 bool number_parse_int64(struct slice text, int64_t *value)
@@ -40,32 +38,6 @@ struct slice number_format_int64(int64_t value, char buffer[NUMBER_INT64_SIZE])
     if (value < 0)
         buffer[--start] = '-';
     return slice_of(buffer + start, NUMBER_INT64_SIZE - start);
-}
-
-bool number_parse_float(struct slice text, long double *value)
-{
-    char copy[NUMBER_FLOAT_SIZE], *end;
-
-    if (text.len == 0 || text.len >= sizeof copy || isspace(text.data[0]))
-        return false;
-    memcpy(copy, text.data, text.len);
-    copy[text.len] = '\0';
-    errno = 0;
-    *value = strtold(copy, &end);
-    bool out_of_range = errno == ERANGE && (isinf(*value) || *value == 0);
-    return end == copy + text.len && !out_of_range && !isnan(*value);
-}
-
-struct slice number_format_float(long double value, char buffer[NUMBER_FLOAT_SIZE])
-{
-    int len = snprintf(buffer, NUMBER_FLOAT_SIZE, "%.17Lf", value);
-
-    ASSERT(isfinite(value) && len > 0 && len < NUMBER_FLOAT_SIZE);
-    while (buffer[len - 1] == '0')
-        len--;
-    len -= buffer[len - 1] == '.';
-    struct slice text = slice_of(buffer, (size_t)len);
-    return slice_equal(text, slice_str("-0")) ? slice_str("0") : text;
 }
 
 /* Most scores are counts or timestamps, for which strtod() is slow. A double holds 15 digits exactly. */

@@ -39,15 +39,8 @@ bool number_parse_int64(struct slice text, int64_t *value);
 /* The result points into `buffer` and has no final 0. */
 struct slice number_format_int64(int64_t value, char buffer[NUMBER_INT64_SIZE]);
 
-/* Accepts what strtold() accepts, except leading spaces, trailing bytes, NaN, and a number that
+/* Accepts what strtod() accepts, except leading spaces, trailing bytes, NaN, and a number that
  * overflows or underflows to 0. */
-bool number_parse_float(struct slice text, long double *value);
-
-/* Format a finite number with up to 17 decimals, no exponent and no trailing zeros. The result has
- * no final 0 and is valid as long as `buffer` is. */
-struct slice number_format_float(long double value, char buffer[NUMBER_FLOAT_SIZE]);
-
-/* The same rules as number_parse_float(). */
 bool number_parse_double(struct slice text, double *value);
 
 /* As Redis reads the end of a score range: also accepts leading spaces, the empty string as 0, and a

@@ -3,6 +3,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "core/object/mergeable_paged.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/client/route.h"
 #include "workers/connection/connection.h"
@@ -155,6 +156,10 @@ bool worker_turn_ring(struct worker *w)
     clock_trust(w->view.trusted_ms);
     w->engine.wall_ms = clock_wall_ms(); /* the view may have corrected the clock */
     store_keep_expired(w->store, w->view.clock_unconfirmed != 0);
+#ifndef __x86_64__
+    mergeable_set_score_precision(w->engine.protocol < PROTOCOL_PORTABLE_SCORES ? REAL_QUAD
+                                                                                : REAL_EXTENDED);
+#endif
     coord_set_view(w->coord, &w->view, &w->ring_index);
     group_host_view(w);
     pubsub_view(w->engine.pubsub, &w->view);

@@ -386,19 +386,20 @@ static bool as_integer(const struct mergeable *s, struct mergeable_range cells,
 static bool as_float(const struct mergeable *s, struct mergeable_range cells,
                      const struct slice *old, struct slice result, struct increment *out)
 {
-    long double from = 0, to;
+    real_t from = 0, total = 0, to;
 
     *out = (struct increment){.kind = MERGEABLE_FLOAT_RUN,
                               .run = own_run(s, cells, MERGEABLE_FLOAT_RUN)};
     if ((old != NULL && !mergeable_number(s->type, *old, &from)) ||
         !mergeable_number(s->type, result, &to))
         return false;
-    long double total = (out->run != NULL ? mergeable_real(&out->run->total) : 0) + (to - from);
-
+    if (out->run != NULL)
+        total = mergeable_real(out->run, &out->run->total, REAL_EXTENDED);
+    total = real_add(total, real_add(to, -from, REAL_EXTENDED), REAL_EXTENDED);
     if (!(total >= -__DBL_MAX__ && total <= __DBL_MAX__))
         return false;
     out->total.real[0] = (double)total;
-    out->total.real[1] = (double)(total - out->total.real[0]);
+    out->total.real[1] = (double)(total - out->total.real[0]); /* the difference is exact */
     return true;
 }
 

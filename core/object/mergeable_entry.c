@@ -79,17 +79,45 @@ static struct mergeable_member scored_member(struct slice key, uint8_t score[8])
     return (struct mergeable_member){.name = key, .bytes = slice_of(score, sizeof bits)};
 }
 
+static bool is_indexed(struct mergeable *owner, const struct page_tree *scores,
+                       const struct mergeable_member *member)
+{
+    struct slice key = score_key(owner, member);
+    struct page_entry entry = {0};
+    struct page *page = NULL;
+
+    if (owner->store == NULL && page_id_is_set(&scores->root))
+        mergeable_fail(owner, -ERR_VERSION);
+    if (owner->error == 0)
+        mergeable_fail(owner, page_tree_get(owner->store, scores, key, &entry, &page));
+    page_release(page);
+    return entry.count > 0;
+}
+
+static void edit_score(struct mergeable *owner, struct page_tree *scores,
+                       const struct mergeable_member *member, bool removes)
+{
+    add_edit(owner, scores,
+             (struct page_edit){.entry = {.key = score_key(owner, member), .count = !removes},
+                                .old_count = removes,
+                                .removes = removes});
+}
+
+/* An entry may have been written in either precision. In the rare case that they differ, the tree decides. */
 static void edit_scores(struct mergeable *owner, struct page_tree *scores, struct mergeable *cells,
                         bool removes)
 {
-    struct mergeable_member member;
+    struct mergeable_member member, other;
 
     cells->type = MERGEABLE_ZSET;
-    for (uint32_t cursor = 0; mergeable_next(cells, &cursor, &member);)
-        add_edit(owner, scores,
-                 (struct page_edit){.entry = {.key = score_key(owner, &member), .count = !removes},
-                                    .old_count = removes,
-                                    .removes = removes});
+    for (uint32_t cursor = 0; mergeable_next(cells, &cursor, &member);) {
+        bool ambiguous = removes && mergeable_other_score(cells, &member, &other);
+
+        if (ambiguous && is_indexed(owner, scores, &other))
+            edit_score(owner, scores, &other, true);
+        if (!ambiguous || is_indexed(owner, scores, &member))
+            edit_score(owner, scores, &member, removes);
+    }
     mergeable_fail(owner, cells->error);
 }
 
@@ -132,8 +160,6 @@ size_t mergeable_put_entry(struct mergeable *owner, struct mergeable_part *part,
     entry.removed_ms = note_cells(part, cells);
     if (entry.count > 0)
         part->type = cells->type;
-    part->size += entry.count - old->count;
-    add_edit(owner, &part->members, (struct page_edit){entry, old->count, entry.value.len == 0});
     if (part->type == MERGEABLE_ZSET) {
         mergeable_decode_entry(&before, old->value, &before);
         if (!COORD_BUG(OLD_SCORE_STAYS))
@@ -141,6 +167,10 @@ size_t mergeable_put_entry(struct mergeable *owner, struct mergeable_part *part,
         edit_scores(owner, &part->scores, cells, false);
         mergeable_free(&before);
     }
+    if (owner->error != 0)
+        return 0;
+    part->size += entry.count - old->count;
+    add_edit(owner, &part->members, (struct page_edit){entry, old->count, entry.value.len == 0});
     return sizeof(struct page_edit) + entry.value.len + old->value.len;
 }
 
@@ -179,10 +209,17 @@ void mergeable_save_member(struct mergeable *s, struct mergeable_opened *m)
 bool mergeable_get_paged(struct mergeable *s, struct slice name, struct slice *bytes)
 {
     struct mergeable_opened m;
+    struct mergeable_member other;
 
     mergeable_open_member(s, mergeable_hash(name), &m);
     bool found = mergeable_value(&m.cells, s->type, mergeable_find(&m.cells, s->type, name), bytes);
 
+    /* ZSCORE and ZRANK must agree with the ranges. */
+    if (found && s->type == MERGEABLE_ZSET &&
+        mergeable_other_score(&m.cells, &(struct mergeable_member){.name = name, .bytes = *bytes},
+                              &other) &&
+        is_indexed(s, &s->paged->parts->scores, &other))
+        *bytes = other.bytes;
     if (found)
         *bytes = mergeable_copy(s, *bytes);
     mergeable_fail(s, m.cells.error);

@@ -101,7 +101,8 @@ int mergeable_load_entry(const struct page_store *store, const struct page_tree 
                          uint64_t hash, struct mergeable *owner, struct page_entry *entry);
 
 /* Replace the entry `old` by these cells, and by those of their actors that `seen` does not cover. It updates both
- * trees, and returns about how much memory of `owner` that took. */
+ * trees, and returns about how much memory of `owner` that took. It may read pages of owner->store, and can be
+ * repeated after -ERR_COLD. */
 size_t mergeable_put_entry(struct mergeable *owner, struct mergeable_part *part,
                            struct mergeable_vector seen, const struct page_entry *old,
                            struct mergeable *cells);
@@ -146,11 +147,14 @@ uint64_t mergeable_basis(const struct mergeable *s, enum mergeable_type type,
                          struct mergeable_range cells);
 
 /* A score or a decimal text as a finite number. */
-bool mergeable_number(enum mergeable_type type, struct slice bytes, long double *number);
+bool mergeable_number(enum mergeable_type type, struct slice bytes, real_t *number);
 
-static inline long double mergeable_real(const struct mergeable_total *t)
-{
-    return (long double)t->real[0] + t->real[1];
-}
+/* The total or the reset total of a run. */
+real_t mergeable_real(const struct mergeable_cell *run, const struct mergeable_total *t,
+                      enum real_precision precision);
+
+/* Does the member have another score in the precision that is not in use? */
+bool mergeable_other_score(struct mergeable *s, const struct mergeable_member *member,
+                           struct mergeable_member *other);
 
 #endif

@@ -292,6 +292,7 @@ static int resolve_entry(struct mergeable_resolver *r, uint64_t hash, bool probe
     }
     if (rc != 0 || (builds && equal) || (rc = join_entries(s, hash, entries, cells)) != 0 || probe)
         return rc;
+    r->memory.store = s->store;
     if (builds)
         r->edit_bytes += mergeable_put_entry(&r->memory, &r->result, mergeable_vector(s),
                                              &entries[r->base], cells);
@@ -299,7 +300,9 @@ static int resolve_entry(struct mergeable_resolver *r, uint64_t hash, bool probe
         note_newest(r, cells);
     else
         return visit_members(r, cells);
-    return r->memory.error;
+    rc = r->memory.error;
+    r->memory.error = rc == -ERR_COLD ? 0 : rc;
+    return rc;
 }
 
 static int resolve_candidates(struct search *search)

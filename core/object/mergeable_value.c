@@ -8,6 +8,13 @@
 #include "base/varint.h"
 #include "core/planted.h"
 
+static enum real_precision score_precision = REAL_EXTENDED;
+
+void mergeable_set_score_precision(enum real_precision precision)
+{
+    score_precision = precision;
+}
+
 double mergeable_score(struct slice bytes)
 {
     uint64_t bits = load_le64(bytes.data);
@@ -26,11 +33,11 @@ struct slice mergeable_score_bytes(double score, uint8_t bytes[8])
     return slice_of(bytes, 8);
 }
 
-bool mergeable_number(enum mergeable_type type, struct slice bytes, long double *number)
+bool mergeable_number(enum mergeable_type type, struct slice bytes, real_t *number)
 {
     if (type == MERGEABLE_ZSET)
         *number = mergeable_score(bytes);
-    else if (!number_parse_float(bytes, number))
+    else if (!real_parse(bytes, number))
         return false;
     return __builtin_isfinite(*number);
 }
@@ -73,17 +80,25 @@ static bool add_integers(const struct mergeable *s, struct mergeable_range cells
     return wraps == 0;
 }
 
-static long double add_reals(const struct mergeable *s, struct mergeable_range cells,
-                             long double sum)
+real_t mergeable_real(const struct mergeable_cell *run, const struct mergeable_total *t,
+                      enum real_precision precision)
+{
+    return run->kind == MERGEABLE_FLOAT_RUN ? real_add(t->real[0], t->real[1], precision)
+                                            : (real_t)t->integer;
+}
+
+static real_t add_reals(const struct mergeable *s, struct mergeable_range cells, real_t sum,
+                        enum real_precision precision)
 {
     for (uint32_t i = cells.first; i < cells.end; i++) {
         const struct mergeable_cell *c = s->cells[i];
 
         if (c->kind == MERGEABLE_VALUE || !mergeable_is_live(c))
             continue;
-        sum += c->kind == MERGEABLE_FLOAT_RUN
-                   ? mergeable_real(&c->total) - mergeable_real(&c->reset)
-                   : (long double)c->total.integer - (long double)c->reset.integer;
+        real_t gain = real_add(mergeable_real(c, &c->total, precision),
+                               -mergeable_real(c, &c->reset, precision), precision);
+
+        sum = real_add(sum, gain, precision);
     }
     return sum;
 }
@@ -108,10 +123,11 @@ static bool last_result(const struct mergeable *s, enum mergeable_type type,
 
 /* A value that is not a finite number hides concurrent increments. */
 static struct slice add_runs(struct mergeable *s, enum mergeable_type type,
-                             struct mergeable_range cells, const struct slice *value, bool floats)
+                             struct mergeable_range cells, const struct slice *value, bool floats,
+                             enum real_precision precision)
 {
     char text[NUMBER_FLOAT_SIZE];
-    long double real = 0;
+    real_t real = 0;
     int64_t integer = 0;
     struct slice result;
 
@@ -122,13 +138,10 @@ static struct slice add_runs(struct mergeable *s, enum mergeable_type type,
         return mergeable_copy(s, number_format_int64(integer, text));
     if (value != NULL && !mergeable_number(type, *value, &real))
         return *value;
-    real = add_reals(s, cells, real);
-    /* Only a CPU whose long double is a double can overflow here. */
-    if (!__builtin_isfinite(real))
-        real = real < 0 ? -__DBL_MAX__ : __DBL_MAX__;
+    real = add_reals(s, cells, real, precision);
     return mergeable_copy(s, type == MERGEABLE_ZSET
                                  ? mergeable_score_bytes((double)real, (uint8_t *)text)
-                                 : number_format_float(real, text));
+                                 : real_format(real, text));
 }
 
 /* Concurrent scores take effect in the order of their times, each by its rule. */
@@ -155,8 +168,9 @@ static const struct slice *combine_scores(const struct mergeable *s, struct merg
     }
 }
 
-bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct mergeable_range cells,
-                     struct slice *bytes)
+static bool compute_value(struct mergeable *s, enum mergeable_type type,
+                          struct mergeable_range cells, enum real_precision precision,
+                          struct slice *bytes)
 {
     const struct slice *value = type == MERGEABLE_STRING && s->has_base ? &s->base : NULL;
     const struct mergeable_cell *newest = NULL;
@@ -178,8 +192,24 @@ bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct merge
         value = combine_scores(s, cells);
     if (!runs && value == NULL)
         return false;
-    *bytes = runs ? add_runs(s, type, cells, value, floats) : *value;
+    *bytes = runs ? add_runs(s, type, cells, value, floats, precision) : *value;
     return s->error == 0;
+}
+
+bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct mergeable_range cells,
+                     struct slice *bytes)
+{
+    return compute_value(s, type, cells, type == MERGEABLE_ZSET ? score_precision : REAL_EXTENDED,
+                         bytes);
+}
+
+bool mergeable_other_score(struct mergeable *s, const struct mergeable_member *member,
+                           struct mergeable_member *other)
+{
+    *other = *member;
+    return compute_value(s, MERGEABLE_ZSET, mergeable_find(s, MERGEABLE_ZSET, member->name),
+                         score_precision == REAL_QUAD ? REAL_EXTENDED : REAL_QUAD, &other->bytes) &&
+           mergeable_score(other->bytes) != mergeable_score(member->bytes);
 }
 
 bool mergeable_get(struct mergeable *s, struct slice name, struct slice *bytes)

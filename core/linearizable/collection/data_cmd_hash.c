@@ -1,5 +1,6 @@
 /* Commands on hashes. Pure. */
 #include "base/number.h"
+#include "base/real.h"
 #include "core/linearizable/collection/collection_call.h"
 
 static bool open_hash(struct data_call *call, struct collection *hash)
@@ -175,9 +176,9 @@ void data_cmd_hincrby(struct data_call *call)
     }
 }
 
-static bool parse_float_increment(struct data_call *call, long double *increment)
+static bool parse_float_increment(struct data_call *call, real_t *increment)
 {
-    if (!number_parse_float(call->argv[3], increment))
+    if (!real_parse(call->argv[3], increment))
         return data_call_error(call, DATA_NOT_FLOAT);
     return __builtin_isfinite(*increment) || data_call_error(call, "ERR value is NaN or Infinity");
 }
@@ -185,19 +186,22 @@ static bool parse_float_increment(struct data_call *call, long double *increment
 void data_cmd_hincrbyfloat(struct data_call *call)
 {
     char text[NUMBER_FLOAT_SIZE];
-    long double value, increment;
+    real_t value, increment;
     struct collection hash;
 
     if (!parse_float_increment(call, &increment) || !open_hash(call, &hash))
         return;
     struct item counter = find_counter(call, &hash);
 
-    if (!number_parse_float(counter.value, &value)) {
+    if (!real_parse(counter.value, &value)) {
         data_call_error(call, "ERR hash value is not a float");
-    } else if (!__builtin_isfinite(value + increment)) {
+        return;
+    }
+    value = real_add(value, increment, REAL_EXTENDED);
+    if (!__builtin_isfinite(value)) {
         data_call_error(call, "ERR increment would produce NaN or Infinity");
     } else {
-        struct slice result = number_format_float(value + increment, text);
+        struct slice result = real_format(value, text);
 
         call->txn->increments = true;
         set_field(call, &hash, result, counter.expiry_ms, "hincrbyfloat");

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "base/real.h"
 #include "core/command/command_table.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_evict.h"
@@ -217,17 +218,17 @@ bool data_call_integer_in(struct data_call *call, uint32_t i, int64_t min, int64
 
 bool data_call_timeout(struct data_call *call, uint32_t i, int64_t *timeout_ms)
 {
-    long double seconds;
+    real_t seconds;
 
-    if (!number_parse_float(call->argv[i], &seconds))
+    if (!real_parse(call->argv[i], &seconds))
         return data_call_error(call, "ERR timeout is not a float or out of range");
-    long double ms = seconds * 1000;
+    real_t ms = real_multiply(seconds, 1000);
     if (ms <= -1)
         return data_call_error(call, "ERR timeout is negative");
-    if (ms >= (long double)(INT64_MAX - (int64_t)call->txn->state.time_ms))
+    if (ms >= (real_t)(INT64_MAX - (int64_t)call->txn->state.time_ms))
         return data_call_error(call, "ERR timeout is out of range");
     *timeout_ms = (int64_t)ms;
-    *timeout_ms += ms > (long double)*timeout_ms;
+    *timeout_ms += ms > (real_t)*timeout_ms;
     return true;
 }
 

@@ -1,5 +1,6 @@
 /* The INCR family: strings that hold a decimal number. Pure. */
 #include "base/number.h"
+#include "base/real.h"
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_call.h"
 
@@ -66,27 +67,24 @@ void data_cmd_decrby(struct data_call *call)
         add_integer(call, -decrement);
 }
 
-/* The precision of long double depends on the CPU. Replicas still agree, because only the leader
- * computes and the effects carry the text. */
 void data_cmd_incrbyfloat(struct data_call *call)
 {
     char text[NUMBER_FLOAT_SIZE];
-    long double value, increment;
+    real_t value, increment;
     struct data_key key;
 
     if (!data_call_lookup(call, 1, DATA_STRING, &key))
         return;
-    if (!number_parse_float(counter_text(call, &key), &value) ||
-        !number_parse_float(call->argv[2], &increment)) {
+    if (!real_parse(counter_text(call, &key), &value) || !real_parse(call->argv[2], &increment)) {
         data_call_error(call, DATA_NOT_FLOAT);
         return;
     }
-    value += increment;
+    value = real_add(value, increment, REAL_EXTENDED);
     if (!__builtin_isfinite(value)) {
         data_call_error(call, "ERR increment would produce NaN or Infinity");
         return;
     }
-    struct slice result = number_format_float(value, text);
+    struct slice result = real_format(value, text);
     call->txn->increments = true;
     data_bytes_replace(call->txn, &key, result);
     data_key_save(call->txn, &key);

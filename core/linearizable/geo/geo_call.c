@@ -2,6 +2,7 @@
 #include "core/linearizable/geo/geo_call.h"
 
 #include "base/number.h"
+#include "base/real.h"
 
 #include <math.h>
 
@@ -47,7 +48,7 @@ bool geo_call_find(struct collection *zset, struct slice member, struct geo_poin
 static void reply_degrees(struct resp_out *reply, double degrees)
 {
     char buffer[NUMBER_FLOAT_SIZE];
-    struct slice text = number_format_float(degrees, buffer);
+    struct slice text = real_format(degrees, buffer);
 
     if (reply->protocol == 2)
         resp_bulk(reply, text);

@@ -406,6 +406,49 @@ static void the_best_of_concurrent_scores_wins(void **state)
     }
 }
 
+static void apply_score_edits_and_cool_pages(struct replica *r)
+{
+    fill(r, "ZADD", "9000 m", 200);
+    page_cache_clear(&cache);
+    for (struct stored *p = hashmap_next(&pages, NULL); p != NULL;
+         p = hashmap_next(&pages, &p->node))
+        p->warm = false;
+}
+
+static void a_score_tree_of_another_cpu_stays_exact(void **state)
+{
+    for (unsigned round = 0; round < 8; round++, teardown(state), setup(state)) {
+        bool from_arm64 = round & 1, removes = round & 2, joins = round & 4;
+        char score[64];
+
+        mergeable_set_score_precision(from_arm64 ? REAL_QUAD : REAL_EXTENDED);
+        for (struct replica *r = inlined; r != NULL; r = r == inlined ? paged : NULL) {
+            run(&r[0], "ZINCRBY k 0.14058 a");
+            run(&r[1], "ZINCRBY k 3450.364696 a");
+            take(&r[0], &r[1]);
+        }
+        apply_score_edits_and_cool_pages(&paged[0]);
+        snprintf(score, sizeof score, "%s", run(&paged[0], "ZSCORE k a"));
+        mergeable_set_score_precision(from_arm64 ? REAL_EXTENDED : REAL_QUAD);
+        assert_string_not_equal(run(&inlined[0], "ZSCORE k a"), score);
+        assert_string_equal(run(&paged[0], "ZSCORE k a"), score);
+        assert_string_equal(run(&paged[0], "ZRANK k a"), ":0\r\n");
+
+        take(&paged[1], &paged[0]);
+        apply_score_edits_and_cool_pages(&paged[1]);
+        run(&paged[1], removes ? "ZREM k a" : "ZINCRBY k 10000 a");
+        if (joins) { /* The larger tree is the base, and still has the old entry. */
+            run(&paged[0], "ZADD k 9001 extra");
+            apply_score_edits_and_cool_pages(&paged[0]);
+            take(&paged[1], &paged[0]);
+        }
+        apply_score_edits_and_cool_pages(&paged[1]);
+        assert_string_equal(run(&paged[1], "ZRANGE k 0 0"), "*1\r\n$2\r\nm0\r\n");
+        assert_string_equal(run(&paged[1], "ZCOUNT k 10000 +inf"), removes ? ":0\r\n" : ":1\r\n");
+    }
+    mergeable_set_score_precision(REAL_EXTENDED);
+}
+
 static void add_patch(struct replica *r, struct slice encoded)
 {
     static struct object patch, content;
@@ -526,6 +569,7 @@ int main(void)
                                        TEST(a_command_and_a_join_read_only_their_paths),
                                        TEST(a_hash_that_is_read_whole_keeps_its_order),
                                        TEST(the_best_of_concurrent_scores_wins),
+                                       TEST(a_score_tree_of_another_cpu_stays_exact),
                                        TEST(patches_join_in_any_order_and_across_gaps),
                                        TEST(a_patch_brings_no_part_of_a_removal),
                                        TEST(removals_are_pruned_behind_the_horizon)};
