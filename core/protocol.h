@@ -167,6 +167,8 @@
 #define PROTOCOL_SCRUB_PLACE 9
 /* The first version in which all CPUs sum concurrent increments of a score alike. */
 #define PROTOCOL_PORTABLE_SCORES 9
+/* The first version in which a node tells the others that a key has lost pages. */
+#define PROTOCOL_LOST_PAGES 9
 /* The first version in which an archive has a time for each database. */
 #define PROTOCOL_DATABASE_POINTS 9
 /* The first version in which a database records which restore is loading it. */

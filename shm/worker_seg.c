@@ -48,6 +48,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct catalog_status, voters),
     SEGMENT_FIELD(struct catalog_status, conflicts),
     SEGMENT_FIELD(struct catalog_status, drifted),
+    SEGMENT_FIELD(struct worker_body, lost_keys),
     SEGMENT_FIELD(struct worker_body, group_count),
     SEGMENT_FIELD(struct worker_body, group_row),
     SEGMENT_FIELD(struct worker_group, status),
@@ -272,6 +273,18 @@ void worker_seg_publish_catalog(struct worker_seg *w, const struct catalog_statu
 {
     ASSERT(status->voter_count <= LIMIT_REPLICAS);
     slot_publish((struct slot_pair *)w->body->catalog, sizeof *status, status, sizeof *status);
+}
+
+void worker_seg_lost_keys(const struct worker_seg *w, struct worker_lost_keys *out)
+{
+    uint64_t generation;
+    size_t len;
+
+    if (w->body == NULL ||
+        slot_read((const struct slot_pair *)w->body->lost_keys, sizeof *out, out, &len,
+                  &generation) != 0 ||
+        len != sizeof *out)
+        out->count = 0;
 }
 
 bool worker_seg_catalog(const struct worker_seg *w, struct catalog_status *out)

@@ -26,6 +26,7 @@
  *          refused[]      the worker, one bit for each kind of command that it has refused; a stale read
  *                         repeats a log line
  *          catalog        worker 0's loop, through slot_publish(); a stale read delays a report or a copy of the users
+ *          lost_keys      the worker's loop, through slot_publish(); a stale read delays a report
  *          group_count    the worker's loop: the rows in use
  *          group_row[] -> the worker's loop, once for each group, with release, after the row has its space
  *          vnodes[]       the worker's loop, row p is partition p. `state` is stored last with
@@ -126,6 +127,13 @@ struct worker_group {
     uint64_t status[SLOT_BYTES(sizeof(struct group_status)) / 8]; /* a struct slot_pair */
 };
 
+/* The keys that have lost pages, with the length and the beginning of some of their names. */
+#define WORKER_LOST_KEYS 4
+struct worker_lost_keys {
+    uint32_t count, len[WORKER_LOST_KEYS];
+    uint8_t name[WORKER_LOST_KEYS][256];
+};
+
 struct worker_named_hist {
     char name[64];
     struct hist hist;
@@ -154,6 +162,7 @@ struct worker_body {
     _Atomic uint64_t refused[LIMIT_REFUSAL_KINDS / 64];
     /* A struct slot_pair. */
     uint64_t catalog[SLOT_BYTES(sizeof(struct catalog_status)) / 8] __attribute__((aligned(64)));
+    uint64_t lost_keys[SLOT_BYTES(sizeof(struct worker_lost_keys)) / 8]; /* likewise */
     _Atomic uint32_t group_count;
     _Atomic uint16_t group_row[GROUP_NUMBERS]; /* by group number: 1 + its row, or 0 */
     struct worker_vnode vnodes[] __attribute__((aligned(64))); /* partitions of them */
@@ -244,6 +253,9 @@ void worker_seg_publish_catalog(struct worker_seg *w, const struct catalog_statu
 
 /* Reader. False, and *out is zero, if the segment is not mapped, has no status yet, or has a damaged one. */
 bool worker_seg_catalog(const struct worker_seg *w, struct catalog_status *out);
+
+/* Reader. The count is 0 if the worker has published none. */
+void worker_seg_lost_keys(const struct worker_seg *w, struct worker_lost_keys *out);
 
 /* Static texts; never NULL. */
 const char *worker_seg_hist_name(enum worker_hist h);

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/paths.h"
+#include "core/large/large.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/ring/pairing.h"
 #include "store/commit/commit_area.h"
@@ -223,6 +224,21 @@ static void publish_slow_syncs(struct worker *w, const struct store_stats *s)
     w->syncs.groups = groups.syncs;
     counter_set(&w->seg.body->counters, CTR_group_log_syncs, groups.syncs);
     counter_set(&w->seg.body->counters, CTR_store_slow, now_us < w->syncs.slow_until_us);
+}
+
+static void publish_lost_keys(struct worker *w)
+{
+    struct slice names[WORKER_LOST_KEYS];
+    struct worker_lost_keys lost = {
+        .count = large_lost_keys(coord_large(w->coord), names, WORKER_LOST_KEYS)};
+
+    for (uint32_t i = 0; i < lost.count && i < WORKER_LOST_KEYS; i++) {
+        lost.len[i] = (uint32_t)names[i].len;
+        slice_copy(lost.name[i],
+                   slice_of(names[i].data, min_u64(names[i].len, sizeof lost.name[i])));
+    }
+    slot_publish((struct slot_pair *)w->seg.body->lost_keys, sizeof lost, &lost, sizeof lost);
+    counter_set(&w->seg.body->counters, CTR_collections_with_lost_pages, lost.count);
 }
 
 static void publish_store(struct worker *w)
@@ -446,6 +462,8 @@ void worker_info_publish_clients(void *arg)
 void worker_info_publish(struct worker *w)
 {
     publish_store(w);
+    if (w->coord != NULL)
+        publish_lost_keys(w);
     if (w->groups != NULL)
         publish_group_store(w);
     worker_compact_publish(w);

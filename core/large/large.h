@@ -152,6 +152,9 @@ void large_note_synced(struct large *l, uint32_t partition, uint64_t synced_ms);
 /* Check all pages of one key, and fetch the missing ones. false: too many keys have work, try again later. */
 bool large_repair_pages(struct large *l, const struct position *pos);
 
+/* Count the keys that lack a page which no other primary has. The first `most` names are valid until the next tick. */
+uint32_t large_lost_keys(const struct large *l, struct slice *names, uint32_t most);
+
 /* For a backup: keep the pages of the stored object, if it has any, for COORD_PIN_US. -ERR_BUSY, -ERR_LIMIT, -ERR_NOMEM. */
 int large_pin_object(struct large *l, const struct position *pos, uint64_t id, struct slice object,
                      uint64_t now_us);

@@ -77,6 +77,9 @@ struct large_key {
     struct large_job *jobs;   /* of long commands, in the order of their turns */
     struct large_job *update; /* the unfinished update among them */
 
+    bool lost; /* every primary has answered a repair, and pages are still missing */
+    struct buf lost_name;
+
     struct dot refused;       /* the last write of a client that this primary has refused */
     uint64_t behind_until_us; /* 0: it has that write */
     uint64_t behind_check_us;
@@ -110,7 +113,7 @@ struct large_jobs {
 
 struct large {
     uint64_t now_us, wall_ms, due_us;
-    uint32_t behind_keys;
+    uint32_t behind_keys, lost_keys;
     struct large_env env;
     struct coord_host host;
     struct large_hooks hooks;
@@ -150,6 +153,9 @@ void large_wake_at(struct large_key *k, uint64_t due_us);
 
 /* A job has found a page missing or damaged. */
 void large_note_damage(struct large *l, const struct position *pos);
+
+/* With `lost`, l->own must be the key's object. */
+void large_set_lost(struct large_key *k, bool lost);
 
 /* Returns `reason`. The key must have that job. */
 int large_wait(struct large_key *k, enum wait_reason reason);

@@ -148,6 +148,26 @@ void large_note_damage(struct large *l, const struct position *pos)
         k->repair_us = l->now_us + 1;
 }
 
+void large_set_lost(struct large_key *k, bool lost)
+{
+    k->l->lost_keys -= k->lost;
+    buf_free(&k->lost_name);
+    k->lost = lost && buf_append(&k->lost_name, k->l->own.key.data, k->l->own.key.len) == 0;
+    k->l->lost_keys += k->lost;
+}
+
+uint32_t large_lost_keys(const struct large *l, struct slice *names, uint32_t most)
+{
+    const struct large_key *k = NULL;
+
+    for (uint32_t count = 0; count < most && count < l->lost_keys; count += k->lost) {
+        k = hashmap_next(&l->keys, k != NULL ? &k->node : NULL);
+        ASSERT(k != NULL);
+        names[count] = buf_slice(&k->lost_name);
+    }
+    return l->lost_keys;
+}
+
 bool large_repair_pages(struct large *l, const struct position *pos)
 {
     if (l->keys.count >= ACTIVE_KEYS / 2)
@@ -202,6 +222,7 @@ bool large_notify(struct large *l, const struct large_waiters *waiters, enum lar
 static void free_key(struct large_key *k)
 {
     abort_jobs(k);
+    large_set_lost(k, false);
     k->l->behind_keys -= k->behind_until_us != 0;
     large_notify(k->l, &k->waiters, LARGE_ABORTED);
     buf_free(&k->waiters.ids);

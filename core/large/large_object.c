@@ -162,6 +162,8 @@ static int admit(struct large *l, const struct position *pos, const struct objec
         large_retire(k, buf_slice(&before->roots));
     k->roots_changed |= !same_trees;
     k->edits_due |= due;
+    if (k->lost && buf_len(&after->roots) < buf_len(&before->roots))
+        k->repair_us = l->now_us + 1; /* the damaged tree may be gone */
     if (concurrent)
         schedule_join(k);
     else

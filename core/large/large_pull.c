@@ -54,6 +54,7 @@ struct large_pull {
     uint64_t began_us, wake_us, fetched_bytes;
     struct node_id sources[SOURCES];
     uint8_t source_count, tried, answered, copied;
+    uint8_t damaged; /* sources that have lost a page too; they are not in `answered` */
 
     /* With the current source. */
     uint64_t pin, request, sent_us, deadline_us;
@@ -444,6 +445,7 @@ static int store_page(struct large_key *k)
     if (!varint_take_string(&bases, &base) || !varint_take_string(&arrived, &diff))
         return -ERR_FORMAT;
     ASSERT(buf_len(&p->missing) >= PAGE_ID_BYTES);
+    p->damaged += diff.len == 0;
     int rc = store_diff(k, *(const struct page_id *)buf_head(&p->missing), base, diff);
 
     if (rc != 0)
@@ -603,10 +605,17 @@ static int give_up_own(struct large_key *k)
  * expired: no other replica could copy it, so the tombstone horizon would never pass it. */
 static void keep_damaged(struct large_key *k)
 {
-    if (large_load_own(k->l, &k->store.owner) == 0)
-        report_loss(k, false);
-    if (k->pull->answered == k->pull->source_count && k->pull->copied == 0)
+    const struct large_pull *p = k->pull;
+    bool heard_all = p->answered + p->damaged == p->source_count;
+
+    /* Damaged replicas get a second round, in which they may complete each other. */
+    if (heard_all && p->copied == 0 && (p->damaged == 0 || k->lost))
         k->release = LARGE_RELEASE_ALL;
+    if (large_load_own(k->l, &k->store.owner) != 0)
+        return;
+    report_loss(k, false);
+    if (heard_all)
+        large_set_lost(k, object_mergeable_is_paged(&k->l->own));
 }
 
 static void ask_next_source(struct large_key *k)
@@ -711,6 +720,8 @@ int large_pull_step(struct large_key *k)
 {
     uint64_t now_us = k->l->now_us;
 
+    if (k->lost && k->repair_us == 0)
+        large_set_lost(k, false);
     if (k->pull == NULL && k->repair_us != 0 && k->repair_us <= now_us) {
         if (begin(k, RING_NO_OWNER, false))
             k->pull->repairs = true;

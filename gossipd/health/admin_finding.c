@@ -43,6 +43,24 @@ const char *admin_finding_names(struct names *n)
     return n->text;
 }
 
+/* The semicolon separates findings. */
+const char *admin_finding_quote(struct slice key, bool cut, char *out, size_t size)
+{
+    char *at = out;
+
+    *at++ = '"';
+    for (; key.len > 0 && (size_t)(at - out) + sizeof "\\xff\"..." <= size; slice_skip(&key, 1)) {
+        uint8_t c = key.data[0];
+
+        if (c >= ' ' && c <= '~' && c != '"' && c != '\\' && c != ';')
+            *at++ = (char)c;
+        else
+            at += snprintf(at, 5, "\\x%02x", c);
+    }
+    snprintf(at, 5, cut || key.len > 0 ? "\"..." : "\"");
+    return out;
+}
+
 void admin_finding_add_members(struct health *h, struct names *n, const char *singular,
                                const char *plural)
 {

@@ -27,6 +27,9 @@ void admin_finding_name(struct names *n, const char *name);
 /* "a", "a and b", "a, b and c", "a, b, c and 4 more". */
 const char *admin_finding_names(struct names *n);
 
+/* A key as redis-cli would show it, with "..." if it is `cut` or does not fit. Returns `out`. */
+const char *admin_finding_quote(struct slice key, bool cut, char *out, size_t size);
+
 /* A reason that applies to the named members, if there are any. */
 void admin_finding_add_members(struct health *h, struct names *n, const char *singular,
                                const char *plural);

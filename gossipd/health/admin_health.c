@@ -15,6 +15,7 @@
 #include "gossipd/health/copy_summary.h"
 #include "gossipd/health/datacenter_show.h"
 #include "gossipd/health/loss.h"
+#include "gossipd/health/lost_pages.h"
 #include "gossipd/health/upgrade_health.h"
 #include "gossipd/node/groups.h"
 
@@ -463,6 +464,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     admin_health_datacenters_check_own(h);
     if (ring_change_is_open(&h->view))
         admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "a ring change is in progress");
+    lost_pages_check(g, poll->names_keys, h);
     check_replicas(h);
     check_repair(g, h);
     check_copies(g, h);

@@ -203,6 +203,8 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_DISK_SLOW;
     if (sums[CTR_disk_reads_failing] != 0 || repair_reads_fail(g))
         out->problems |= REPORT_DISK_UNREADABLE;
+    if (sums[CTR_collections_with_lost_pages] != 0)
+        out->problems |= REPORT_LOST_PAGES;
     if (sums[CTR_commands_refused_recently] != 0)
         out->problems |= REPORT_REFUSED;
     if (sums[CTR_store_restoring] != 0 && ring_protocol(view) >= PROTOCOL_RESTORE_STATE)
@@ -311,6 +313,8 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     make_report(g, &g->view, &index, &r);
     if (to->protocol < PROTOCOL_CERTIFICATES)
         r.problems &= ~(uint32_t)REPORT_CERTIFICATES;
+    if (ring_protocol(&g->view) < PROTOCOL_LOST_PAGES)
+        r.problems &= ~(uint32_t)REPORT_LOST_PAGES;
     if (to->protocol < PROTOCOL_SHARDS)
         r.sharded = 0;
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||

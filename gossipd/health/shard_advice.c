@@ -45,24 +45,6 @@ uint32_t shard_advice_workers(const struct ring_view *v, uint32_t database)
 
 /* ---- a busy leader ---- */
 
-/* As redis-cli would show it. The semicolon separates findings. */
-static const char *quote(const struct group_hot_name *name, char out[NAME_TEXT])
-{
-    char *at = out;
-
-    *at++ = '"';
-    for (size_t i = 0; i < name->len && i < GROUP_HOT_NAME; i++) {
-        uint8_t c = name->bytes[i];
-
-        if (c >= ' ' && c <= '~' && c != '"' && c != '\\' && c != ';')
-            *at++ = (char)c;
-        else
-            at += snprintf(at, 5, "\\x%02x", c);
-    }
-    snprintf(at, 5, name->cut ? "\"..." : "\"");
-    return out;
-}
-
 /* Reports carry no names, because gossip is not encrypted. So only the leader's node knows the name. */
 static void describe_hot(const struct health *h, const struct group_health *gh, bool names_keys,
                          char out[REMEDY_TEXT])
@@ -71,12 +53,15 @@ static void describe_hot(const struct health *h, const struct group_health *gh, 
     const char *what = utilization->hot == GROUP_HOT_KEY ? "key" : "hash tag";
     const char *remedy = utilization->hot == GROUP_HOT_KEY ? "spread its load over several keys"
                                                            : "use several tags";
+    struct slice start =
+        slice_of(utilization->name.bytes, min_u64(utilization->name.len, GROUP_HOT_NAME));
     char name[NAME_TEXT];
 
     if (names_keys && gh->leader == h->view.self)
         snprintf(out, REMEDY_TEXT,
                  "%u%% of its requests use the %s %s, which shards cannot help: %s",
-                 utilization->hot_percent, what, quote(&utilization->name, name), remedy);
+                 utilization->hot_percent, what,
+                 admin_finding_quote(start, utilization->name.cut, name, sizeof name), remedy);
     else
         snprintf(out, REMEDY_TEXT,
                  "%u%% of its requests use one %s in slot %u, which shards cannot help: %s. "

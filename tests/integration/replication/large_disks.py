@@ -8,8 +8,9 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from lib import BUILD, Cluster, Error, Redis, case, equal, eventually, finish
+from lib import BUILD, Error, Redis, case, equal, eventually, finish
 from lib_failover import counter
+from lib_http import Cluster
 from lib_paged import OPTIONS, await_agreement, await_in_sync, fill, primaries, wipe, written
 from lib_small_disks import DISK, cluster_with_small_disks, require_mounts, take_last_byte
 
@@ -39,9 +40,9 @@ def stored_bytes(node: Cluster) -> int:
     return counter(node, 1, "store_whole_bytes")
 
 
-def stop_and_damage(cluster: Cluster, k: int, value: bytes) -> None:
+def stop_and_damage(cluster: Cluster, k: int, value: bytes, filler: str = "filler") -> None:
     def has_left_the_journal() -> bool:
-        cluster.retry(k, 0, "SET", "filler", dice.randbytes(500_000))
+        cluster.retry(k, 0, "SET", filler, dice.randbytes(500_000))
         with contextlib.suppress(FileNotFoundError):
             return not any(value[:24] in p.read_bytes() for p in Path(cluster.data_dir(k), "journal").rglob("*.wal"))
         return False
@@ -122,10 +123,37 @@ def a_key_that_stays_damaged_after_a_salvage_is_logged_and_can_be_deleted() -> N
         for key in ("{a}leaf", "{a}root"):
             eventually(f"the log names {key}", lambda: f"key '{key}' has lost pages" in node.log(1))
             assert str(r.pipeline([("HGETALL", key)])[0]).startswith("CORRUPT")
+            eventually(f"health names {key}", lambda: f'"{key}"' in node.health(1))
             equal([r("DEL", key), r("HINCRBY", key, "7", 1), r("HLEN", key)], [1, 1, 1])
         assert contents(r, "{b}sound") == sound
     assert counter(node, 1, "collection_repair_failures") > 0
+    eventually("health is OK", lambda: node.health(1).startswith("OK"))
     node.destroy()
+
+
+@case
+def health_names_a_key_that_all_replicas_have_lost_until_it_is_deleted() -> None:
+    cluster = Cluster(nodes=3, workers=1, options=(*FLUSHED, "n=2", "r=1", "w=1", "dw=1"))
+    key = next(key for key in map("private;{}".format, range(100)) if 3 not in primaries(cluster.redis(1), key))
+    fields = fill_randomly(cluster.redis(1), key, 1000)
+    await_agreement(cluster.redis(1), key)
+    for k in (1, 2):
+        cluster.retry(k, 0, "HINCRBY", key, "n", 1)  # with both nodes' runs, the tombstone keeps the tree
+        stop_and_damage(cluster, k, fields[b"7"], f"{{{key}}}filler")
+    for k in (1, 2):
+        cluster.run("start", k, "--no-wait")
+    quoted = key.replace(";", r"\x3b")
+    eventually("health names the key", lambda: f'on node1 and node2 have lost pages ("{quoted}")' in cluster.health(1))
+    for ask in (lambda: cluster.health(3), lambda: cluster.get(1, "/status.json")[1]):
+        eventually("the nodes are named", lambda: "on node1 and node2 have lost pages" in ask())
+        assert "private" not in ask()
+    equal(cluster.metrics(1).sum("collections_with_lost_pages"), 1)
+    equal(cluster.redis(3)("DEL", key), 1)
+    fields = fill_randomly(cluster.redis(3), key, 1000)
+    eventually("health is OK", lambda: cluster.health(3).startswith("OK"))
+    equal(cluster.metrics(1).sum("collections_with_lost_pages"), 0)
+    assert contents(cluster.redis(2), key) == fields
+    cluster.destroy()
 
 
 @case

@@ -26,7 +26,7 @@ struct replica {
     } pages[PAGES];
     uint32_t page_count, fetched;
     uint32_t notices[LARGE_PROBE + 1];
-    bool request_ended, garbles;
+    bool request_ended, garbles, cut_off;
     struct msg sent; /* its last unanswered request for pages */
     uint8_t *sent_bytes;
 };
@@ -83,6 +83,14 @@ static int put_page(void *arg, uint32_t partition, const struct position *at, co
     return buf_append(&r->pages[r->page_count++].bytes, bytes.data, bytes.len);
 }
 
+static int scan_no_pages(void *arg, uint32_t partition, const uint8_t *from, uint32_t max,
+                         uint8_t (*keys)[COORD_PAGE_KEY], uint32_t *count, uint8_t *next)
+{
+    (void)arg, (void)partition, (void)from, (void)max, (void)keys;
+    *count = *next = 0;
+    return 1;
+}
+
 static int load(void *arg, uint32_t partition, const struct position *at, struct slice *object,
                 uint64_t *lsn)
 {
@@ -105,8 +113,8 @@ static int store(void *arg, uint32_t partition, const struct position *at, struc
 
 static bool is_reachable(void *arg, uint16_t member, uint16_t worker)
 {
-    (void)arg, (void)member, (void)worker;
-    return true;
+    (void)member, (void)worker;
+    return !((struct replica *)arg)->cut_off;
 }
 
 static int send_message(void *arg, uint16_t member, uint16_t worker, const struct msg *m)
@@ -195,7 +203,6 @@ static void answer_pull(struct replica *r, struct replica *source)
     buf_free(&pages);
 }
 
-/* No test lasts until the first scrub. */
 static void run(unsigned ticks)
 {
     for (unsigned i = 0; i < 2 * ticks; i++) {
@@ -313,6 +320,7 @@ static void open_replica(struct replica *r, uint16_t self)
                               .store = store,
                               .page_get = get_page,
                               .page_put = put_page,
+                              .page_scan = scan_no_pages,
                               .page_remove = remove_page};
     struct large_hooks hooks = {
         .arg = r, .notify = notify, .standing = standing, .merge = merge, .update = execute};
@@ -409,6 +417,50 @@ static void a_repair_fetches_the_page_that_the_disk_has_damaged(void **state)
         expect_member(a, member);
 }
 
+static uint32_t lost_keys_after_next_repair(void)
+{
+    struct slice name = key;
+
+    now_us += 11000000;
+    settle();
+    uint32_t count = large_lost_keys(a->large, &name, 1);
+
+    assert_true(slice_equal(name, key));
+    return count;
+}
+
+static void a_key_is_lost_only_while_no_replica_has_its_page(void **state)
+{
+    (void)state;
+    await(b, pull(), WAIT_PULL);
+    struct stored_page *copy = b->pages;
+
+    while (!page_id_equal(&copy->id, &a->pages[0].id))
+        copy++;
+    copy->id.b[1] ^= 1;
+    a->pages[0].id.b[1] ^= 1;
+    a->cut_off = true;
+    assert_true(large_repair_pages(a->large, &pos));
+    assert_int_equal(lost_keys_after_next_repair(), 0);
+    a->cut_off = false;
+    assert_int_equal(lost_keys_after_next_repair(), 1);
+    a->cut_off = true;
+    assert_int_equal(lost_keys_after_next_repair(), 1);
+    a->cut_off = false;
+    copy->id.b[1] ^= 1;
+    assert_int_equal(lost_keys_after_next_repair(), 0);
+}
+
+static void deleting_a_lost_key_ends_its_report_at_once(void **state)
+{
+    (void)state;
+    a->pages[0].id.b[1] ^= 1;
+    assert_true(large_repair_pages(a->large, &pos));
+    assert_int_equal(lost_keys_after_next_repair(), 1);
+    delete_key();
+    assert_int_equal(large_lost_keys(a->large, NULL, 0), 0);
+}
+
 static void the_pages_of_a_deleted_key_stay_until_its_pin_ends(void **state)
 {
     uint32_t pages = a->page_count;
@@ -464,6 +516,8 @@ int main(void)
         TEST(a_replica_pulls_only_the_pages_that_it_lacks),
         TEST(a_garbled_page_fails_the_pull_and_is_not_stored),
         TEST(a_repair_fetches_the_page_that_the_disk_has_damaged),
+        TEST(a_key_is_lost_only_while_no_replica_has_its_page),
+        TEST(deleting_a_lost_key_ends_its_report_at_once),
         TEST(the_pages_of_a_deleted_key_stay_until_its_pin_ends),
         TEST(a_long_update_holds_other_writes_until_its_request_ends),
         TEST(requests_wake_when_their_vnode_is_deleted),
