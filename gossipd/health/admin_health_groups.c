@@ -232,8 +232,9 @@ static void check_stuck(struct health *h)
     if (stuck.count > 0)
         admin_finding_add(
             h, HEALTH_DEGRADED, UNSAFE,
-            "too few intact voters remain for %s: see clockwise cluster force-recover",
-            group_mask_text(&stuck, &h->view, list));
+            "too few intact voters remain for %s: see clockwise cluster force-recover%s",
+            group_mask_text(&stuck, &h->view, list),
+            h->view.member_count == 1 ? ". After damage, run clockwise salvage first" : "");
 }
 
 /* Nodes that are down or silent have a finding of their own, so `what` is NULL for them. check_remote_voters()

@@ -238,7 +238,9 @@ static void host_refuse(void *arg, enum group_bootstrap_refusal why,
     log_error("the keys are intact in %s/groups. To copy them out, start this node where the other "
               "cluster cannot reach it, for example on other ports",
               dir);
-    log_error("to join the cluster without them, move %s/groups away and restart this node", dir);
+    log_error("to join the cluster without them, move the folders in %s/groups away and restart "
+              "this node",
+              dir);
     child_status(&g->child, "cannot join: its linearizable databases hold keys");
     child_give_up(&g->child, CHILD_EXIT_REFUSED,
                   "this node cannot join the cluster: it ran alone, and the keys in its "
@@ -363,7 +365,7 @@ void groups_warnings(struct gossipd *g, warning_fn *each, void *arg)
     if (rival != NULL) {
         snprintf(text, sizeof text,
                  "split brain: %s has bootstrapped other linearizable databases than this node. "
-                 "Stop the nodes of one side, and move groups and " FOUNDING_FILE
+                 "Stop the nodes of one side, and move the folders in groups/ and " FOUNDING_FILE
                  " out of their data directories",
                  rival->m.name);
         each(arg, WARNING_SPLIT_BRAIN, text);
@@ -374,7 +376,8 @@ void groups_warnings(struct gossipd *g, warning_fn *each, void *arg)
     if (f->job_error == -ERR_EXISTS)
         snprintf(text, sizeof text,
                  "cannot bootstrap the linearizable databases: %s/groups holds keys, but no member "
-                 "has their record. Restore the file " FOUNDING_FILE ", or move groups away",
+                 "has their record. Restore the file " FOUNDING_FILE
+                 ", or move the folders in groups/ away",
                  dir);
     else
         snprintf(text, sizeof text, "cannot bootstrap the linearizable databases in %s: %s", dir,

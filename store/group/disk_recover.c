@@ -309,7 +309,8 @@ static int store_state(struct disk_replica *r, struct findings *f)
     if (err != 0 || f->renew == NULL)
         return err;
     log_warn("%s: the replica in %s takes a new voter id, because %s; it votes "
-             "again once a leader has added it, or after clockwise cluster force-recover",
+             "again once a leader has added it, or after clockwise cluster force-recover. "
+             "If the only replica is damaged, run clockwise salvage first",
              group_name(r->group).text, r->dir, f->renew);
     ASSERT(r->log.synced == r->log.end && r->log.state.vote.voter == f->state.vote.voter);
     r->renewed = true;
