@@ -418,6 +418,9 @@ static int fit_workers(enum mode mode)
     }
     if (text[0] != 0 && mode == MODE_RUN)
         log_notice("%s", text);
+    if (mode == MODE_TEST && runtime_space_check(&node.conf, runtime_space_available(&node.conf),
+                                                 text, sizeof text) != 0)
+        fprintf(stderr, "%s: warning: %s\n", config_name(), text);
     return 0;
 }
 

@@ -101,15 +101,10 @@ static uint64_t remove_stale(const struct conf *c)
     return kept;
 }
 
-int runtime_space_prepare(const struct conf *c, char *error, size_t error_size)
+int runtime_space_check(const struct conf *c, uint64_t available, char *error, size_t error_size)
 {
-    uint64_t reused = remove_stale(c), needed = runtime_space_needed(c);
-    struct statvfs fs;
+    uint64_t needed = runtime_space_needed(c);
 
-    /* Some file systems, such as ramfs, have no size. */
-    if (statvfs(c->node.runtime_dir, &fs) != 0 || fs.f_blocks == 0)
-        return 0;
-    uint64_t available = (uint64_t)fs.f_bavail * fs.f_frsize + reused;
     if (available >= needed)
         return 0;
     snprintf(error, error_size,
@@ -118,6 +113,17 @@ int runtime_space_prepare(const struct conf *c, char *error, size_t error_size)
              ": enlarge that file system, choose another runtime_dir, or use fewer workers",
              c->node.runtime_dir, available / MIB, (needed + MIB - 1) / MIB, c->node.workers);
     return -ERR_DISKFULL;
+}
+
+int runtime_space_prepare(const struct conf *c, char *error, size_t error_size)
+{
+    uint64_t reused = remove_stale(c);
+    struct statvfs fs;
+
+    /* Some file systems, such as ramfs, have no size. */
+    if (statvfs(c->node.runtime_dir, &fs) != 0 || fs.f_blocks == 0)
+        return 0;
+    return runtime_space_check(c, (uint64_t)fs.f_bavail * fs.f_frsize + reused, error, error_size);
 }
 
 void runtime_space_choose(struct conf *c)

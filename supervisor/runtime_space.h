@@ -13,6 +13,9 @@ uint64_t runtime_space_needed(const struct conf *c);
  * directory need not exist. Changes nothing; blocks. */
 uint64_t runtime_space_available(const struct conf *c);
 
+/* 0 if so many bytes suffice, or -ERR_DISKFULL with the remedy in error. */
+int runtime_space_check(const struct conf *c, uint64_t available, char *error, size_t error_size);
+
 /* Remove the segments of an earlier run that no process will read, and check the free space. Call it
  * with the directory locked, before any child starts. 0, or -ERR_DISKFULL with the directory, the sizes
  * and what to do in error. Blocks. */
