@@ -1,6 +1,7 @@
 /* Finds the commit logs without members. See commit_cleanup.h. */
 #include "store/commit_cleanup.h"
 
+#include "base/err.h"
 #include "store/group/disk_dir.h"
 #include "store/journal/journal_member.h"
 
@@ -12,9 +13,15 @@ static int read_replica(const char *dir, struct commit_membership *out)
 {
     struct disk_control control = {0};
     int err = disk_dir_read_control(dir, &control);
+    char path[FILE_PATH];
 
-    *out = control.shared;
-    return err;
+    *out = err == 0 ? control.shared : (struct commit_membership){0};
+    if (err != -ERR_CORRUPT)
+        return err;
+    /* A recovery finds no commit log through a damaged or missing file. A read error may pass. */
+    file_path(path, "%s/control", dir);
+    err = file_load(path, (uint8_t[FILE_PAGE]){0}, FILE_PAGE, &(size_t){0});
+    return err == -ERR_NOTFOUND ? 0 : err;
 }
 
 static const struct member_kind {
@@ -61,8 +68,11 @@ static bool sync_members(const char *data_dir, const struct member_kind *kind)
     struct file_list list = {.numbered = true};
 
     file_path(list.folder, "%s/%s", data_dir, kind->folder);
-    while (file_list_next(&list))
-        list.err = kind->sync(list.path);
+    while (file_list_next(&list)) {
+        int err = kind->sync(list.path);
+
+        list.err = err == -ERR_NOTFOUND ? 0 : err;
+    }
     return list.err == 0;
 }
 

@@ -485,6 +485,21 @@ static void a_filling_disk_ends_the_commit_log(void **state)
     close_all();
 }
 
+static void a_replica_with_a_damaged_control_file_keeps_no_commit_log(void **state)
+{
+    char dir[FILE_PATH];
+
+    start_sharing(state);
+    file_path(dir, "%s/groups/14", commit.conf.data_dir);
+    assert_int_equal(mkdir(dir, 0700), 0);
+    file_path(dir, "%s/groups/15", commit.conf.data_dir);
+    assert_int_equal(mkdir(dir, 0700), 0);
+    assert_int_equal(file_replace(dir, "control", slice_str("damaged")), 0);
+    free_bytes = DISK_BYTES / 4;
+    await_deletion();
+    close_all();
+}
+
 static void the_members_leave_a_file_that_was_deleted(void **state)
 {
     start_sharing(state);
@@ -526,6 +541,7 @@ int main(void)
         TEST(the_periodic_sync_of_the_control_file_takes_no_error_from_a_checkpoint),
         TEST(a_replica_of_another_cluster_takes_its_entries_into_quarantine),
         TEST(a_filling_disk_ends_the_commit_log),
+        TEST(a_replica_with_a_damaged_control_file_keeps_no_commit_log),
         TEST(the_members_leave_a_file_that_was_deleted),
         TEST(a_damaged_request_never_reaches_the_file),
         TEST(a_hung_shared_sync_shows_as_a_slow_disk),
