@@ -208,10 +208,11 @@ int group_copy_add_effect(const struct group_copy *copy, const struct data_effec
         return 0;
     if (effect->kind == DATA_EFFECT_PUT)
         return add_row(copy, effect->row, records);
-    if (data_is_extent(key) || (table_of(copy, key, &(size_t){0}) == DATA_TABLE_GARBAGE &&
-                                !GROUP_BUG(ARCHIVE_DELETES_GARBAGE_ROW)))
-        return 0;
-    return add_record(copy, key, NULL, records);
+    if (table_of(copy, key, &(size_t){0}) != DATA_TABLE_GARBAGE ||
+        GROUP_BUG(ARCHIVE_DELETES_GARBAGE_ROW))
+        return data_is_extent(key) ? 0 : add_record(copy, key, NULL, records);
+    /* If one transaction has written and deleted the row, the log has only the delete. */
+    return add_record(copy, key, &(struct slice){0}, records);
 }
 
 static void note_error(struct data_txn *txn, int rc)
