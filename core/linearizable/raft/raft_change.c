@@ -248,8 +248,9 @@ static bool may_promote(const struct raft *r, const struct raft_peer *p)
              2 * voters_beside(r, &p->member.node) >= raft_config_voters(&r->config));
 }
 
-/* A removed replica has no entry after its removal. So a member that has synced the configuration has all that it has. */
-static bool has_complete_copy(const struct raft *r, const struct node_id *node)
+/* A removed replica has no entry after its removal. So a member that has synced the configuration has all that it has,
+ * however far it lags behind the writers. A learner that still follows the log needs a successor that is `current`. */
+static bool has_complete_copy(const struct raft *r, const struct node_id *node, bool current)
 {
     int at = raft_lead_peer_at(r, node);
 
@@ -258,19 +259,19 @@ static bool has_complete_copy(const struct raft *r, const struct node_id *node)
     const struct raft_peer *p = &r->leader.peers[at];
 
     return raft_lead_peer_active(r, p) && !(p->condition & (RAFT_DAMAGED | RAFT_REPLAYING)) &&
-           p->match >= r->config.index && p->next > r->commit;
+           p->match >= r->config.index && (!current || p->next > r->commit);
 }
 
 enum dc_copy { COPY_NOT_WANTED, COPY_INCOMPLETE, COPY_COMPLETE };
 
 /* The best among the wanted replicas of a data centre. */
-static enum dc_copy copy_in(const struct raft *r, uint64_t datacenter)
+static enum dc_copy copy_in(const struct raft *r, uint64_t datacenter, bool current)
 {
     enum dc_copy best = COPY_NOT_WANTED;
 
     for (uint32_t i = 0; i < r->wanted_count + r->wanted_learners && best != COPY_COMPLETE; i++)
         if (raft_datacenter(r, &r->wanted[i]) == datacenter)
-            best = has_complete_copy(r, &r->wanted[i]) ? COPY_COMPLETE : COPY_INCOMPLETE;
+            best = has_complete_copy(r, &r->wanted[i], current) ? COPY_COMPLETE : COPY_INCOMPLETE;
     return best;
 }
 
@@ -281,12 +282,13 @@ static bool has_successor(const struct raft *r, const struct node_id *node)
 
     if (datacenter == 0 || COORD_BUG(GROUP_DC_COPY_DROPPED_FIRST))
         return true;
-    enum dc_copy beside = copy_in(r, datacenter);
+    bool follows = raft_lead_peer_at(r, node) >= 0;
+    enum dc_copy beside = copy_in(r, datacenter, follows);
 
     if (beside != COPY_NOT_WANTED)
         return beside == COPY_COMPLETE;
     for (uint32_t i = 0; i < r->wanted_count + r->wanted_learners; i++)
-        if (copy_in(r, raft_datacenter(r, &r->wanted[i])) != COPY_COMPLETE)
+        if (copy_in(r, raft_datacenter(r, &r->wanted[i]), follows) != COPY_COMPLETE)
             return false;
     return r->wanted_count > 0;
 }
