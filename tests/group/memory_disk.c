@@ -244,14 +244,15 @@ static int read_piece(struct memory_disk *d, struct snapshot *s)
 
         /* The change stream has thousands of rows. In tiny pieces they would outlast the tiny log. */
         n += row->key.data[0] != DATA_SPACE_CHANGES || at % 200 == 0;
+        buf_clear(&s->next_key);
         if (rows->at[at]->damaged)
             notice_damage(d);
         if (data_snapshot_skips(&s->filter, *row, &next)) {
             at = memory_rows_seek(rows, data_row_slice(&next), &equal) - 1;
+            err |= buf_append(&s->next_key, next.bytes, next.len);
             continue;
         }
         err |= data_effects_add(piece, DATA_EFFECT_PUT, row->key, &row->value, 1, &added);
-        buf_clear(&s->next_key);
         err |= buf_append(&s->next_key, row->key.data, row->key.len);
         err |= buf_append(&s->next_key, "", 1);
     }
