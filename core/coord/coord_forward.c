@@ -332,6 +332,9 @@ static void put_again(struct coord *c, struct request *r, uint8_t from, int stat
 
     while (r->u.forward.again && c->now_us < r->deadline_us &&
            coord_kept_put(c, r, &r->u.forward.kept, &put)) {
+        /* A candidate may get the write a second time. A duplicate of its first refusal must not count for that. */
+        if (from == 0)
+            table_renew_id(r);
         enum passed passed = pass_put(c, r, from, &put);
 
         if (passed == PASSED_ON || passed == PASSED_LATER)

@@ -330,6 +330,9 @@ struct request *table_take(struct table *t, enum request_kind kind);
 void table_give(struct table *t, struct request *r);
 /* The request of this id, NULL if it has ended. */
 struct request *table_find(struct table *t, uint64_t id);
+
+/* Answers to the old ID no longer find the request. */
+void table_renew_id(struct request *r);
 /* Due at this time; UINT64_MAX: never. */
 void table_schedule(struct table *t, struct request *r, uint64_t due_us);
 /* Likewise, and in constant time if it is not due before any other that was scheduled this way. */

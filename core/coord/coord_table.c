@@ -54,6 +54,13 @@ __attribute__((always_inline)) static inline void prefetch_slot(const struct tab
     prefetch_bytes(&r->u.forward, (size_t)2 * PREFETCH_LINE);
 }
 
+void table_renew_id(struct request *r)
+{
+    r->id += 1u << SLOT_BITS;
+    if (r->id >> SLOT_BITS == 0) /* 0 means "no answer wanted" in messages */
+        r->id += 1u << SLOT_BITS;
+}
+
 struct request *table_take(struct table *t, enum request_kind kind)
 {
     if (t->first_free == COORD_NOWHERE)
@@ -66,9 +73,7 @@ struct request *table_take(struct table *t, enum request_kind kind)
         add_free_slot(t);
     prefetch_slot(t, t->first_free);
     t->used++;
-    r->id += 1u << SLOT_BITS;
-    if (r->id >> SLOT_BITS == 0) /* 0 means "no answer wanted" in messages */
-        r->id += 1u << SLOT_BITS;
+    table_renew_id(r);
     r->kind = (uint8_t)kind;
     r->flags = 0;
     r->local_lsn = 0;

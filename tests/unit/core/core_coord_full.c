@@ -6,6 +6,7 @@
 
 #include <cmocka.h>
 
+#include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
 
 static const struct quorum_rule rule = {.n = 3, .r = 2, .w = 2, .sloppy = true};
@@ -80,9 +81,39 @@ static void deletes_go_on_where_nobody_has_room(void **state)
     kit_free(k);
 }
 
+/* When all disks are full, a delete goes to the first candidate again. */
+static void a_refusal_of_the_first_round_does_not_count_in_the_second(void **state)
+{
+    struct kit *k = kit_new(5, 1, (struct quorum_rule){.n = 3, .r = 2, .w = 2}, views, 1);
+    struct kit_node *outside = kit_node(k, kit_walk(k, 0, 3), 0);
+    struct msg_PUT delete = {.key = slice_str(k->keys[0]), .op = PUT_DELETE};
+
+    (void)state;
+    for (uint16_t i = 0; i < 5; i++) {
+        k->view.members[i].protocol = PROTOCOL_NEWEST;
+        kit_node(k, i, 0)->store_error = -ERR_DISKFULL;
+    }
+    kit_views(k, views);
+    assert_int_equal(kit_put(k, outside, 0, delete), 0);
+    const struct msg *next = &k->messages[0].m;
+    struct msg refusal = {.kind = MSG_PUT_DONE,
+                          .u.PUT_DONE = {.request = next->u.PUT.request, .status = ERR_DISKFULL}};
+
+    while (next->kind != MSG_PUT || !(next->u.PUT.flags & PUT_FULL_ANYHOW)) {
+        kit_deliver(k, 0, false);
+        assert_int_equal(k->message_count, 1);
+    }
+    coord_receive(outside->coord, kit_walk(k, 0, 0), 0, &refusal, k->now_us, k->wall_ms);
+    assert_int_equal(k->message_count, 1);
+    kit_settle(k);
+    assert_true(k->replies[0].count == 1 && k->replies[0].status == 0);
+    kit_free(k);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_refusal_of_the_first_round_does_not_count_in_the_second),
         cmocka_unit_test(one_without_room_lets_others_delete),
         cmocka_unit_test(deletes_go_on_where_nobody_has_room),
     };
