@@ -52,7 +52,7 @@ struct conf_endpoints {
 struct conf_prefix {
     char prefix[LIMIT_NAME];
     uint32_t n, r, w, pr, pw, dw;
-    uint32_t mergeable_types; /* 0 or 1 */
+    uint32_t mergeable_types, relaxed; /* 0 or 1 */
 };
 
 enum conf_profile { CONF_PROFILE_DYNAMO, CONF_PROFILE_REDIS };

@@ -45,8 +45,8 @@ struct loading {
     bool failed;       /* error is filled; the first one stays */
     char *error;
     unsigned prefix_line[CONF_PREFIXES][PREFIX_KEYS]; /* where the key was set, or 0 */
-    unsigned mergeable_line[CONF_PREFIXES];           /* likewise */
-    unsigned prefix_section[CONF_PREFIXES];           /* line of the first section heading */
+    unsigned mergeable_line[CONF_PREFIXES], relaxed_line[CONF_PREFIXES]; /* likewise */
+    unsigned prefix_section[CONF_PREFIXES]; /* line of the first section heading */
 };
 
 static int fail(struct loading *l, unsigned line, const char *format, ...)
@@ -225,17 +225,16 @@ static int bad_value(struct loading *l, const char *key, const char *reason, boo
     return fail(l, l->line, "%s: %s", key, reason);
 }
 
-static int set_prefix_mergeable(struct loading *l, const char *key)
+static int set_prefix_bool(struct loading *l, const char *key, uint32_t *value, unsigned *line)
 {
     struct conf_prefix *p = &l->conf->prefix[l->prefix];
-    unsigned *line = &l->mergeable_line[l->prefix];
     int truth = conf_parse_bool(conf_text_bare(l->value, false));
 
     if (*line != 0)
         return fail(l, l->line, "%s was already set for \"%s\" in line %u", key, p->prefix, *line);
     if (truth < 0)
         return bad_value(l, key, "write yes or no", false);
-    p->mergeable_types = (uint32_t)truth;
+    *value = (uint32_t)truth;
     *line = l->line;
     return 0;
 }
@@ -248,7 +247,9 @@ static int set_prefix_key(struct loading *l, const char *key)
     int64_t number;
 
     if (strcasecmp(key, "mergeable_types") == 0)
-        return set_prefix_mergeable(l, key);
+        return set_prefix_bool(l, key, &p->mergeable_types, &l->mergeable_line[l->prefix]);
+    if (strcasecmp(key, "relaxed") == 0)
+        return set_prefix_bool(l, key, &p->relaxed, &l->relaxed_line[l->prefix]);
     for (unsigned i = 0; i < PREFIX_KEYS; i++) {
         if (strcasecmp(prefix_keys[i], key) != 0)
             continue;
@@ -418,6 +419,8 @@ static int finish_prefixes(struct loading *l)
 
         if (l->mergeable_line[i] == 0)
             p->mergeable_types = c->cluster.mergeable_types;
+        if (l->relaxed_line[i] == 0)
+            p->relaxed = c->cluster.relaxed;
         for (unsigned k = 0; k < PREFIX_KEYS; k++)
             if (l->prefix_line[i][k] == 0)
                 *prefix_number(p, k) = *cluster[k];

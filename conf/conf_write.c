@@ -43,6 +43,8 @@ static int print_all(const struct conf *loaded, bool masked, struct buf *out)
                         p->prefix, p->n, p->r, p->w, p->pr, p->pw, p->dw);
         if (rc == 0 && p->mergeable_types != c->cluster.mergeable_types)
             rc = buf_printf(out, "mergeable_types = %s\n", p->mergeable_types ? "yes" : "no");
+        if (rc == 0 && p->relaxed != c->cluster.relaxed)
+            rc = buf_printf(out, "relaxed = %s\n", p->relaxed ? "yes" : "no");
     }
     return rc;
 }

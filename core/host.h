@@ -9,6 +9,7 @@ struct dot;
 struct msg;
 struct node_id;
 struct position;
+struct update_script;
 
 #define COORD_PAGE_KEY 32        /* bytes: a key's position and the ID of one of its pages */
 #define COORD_PIN_US   30000000u /* a replica keeps pinned pages for so long after their last use */
@@ -78,6 +79,8 @@ struct coord_host {
     void (*piling)(void *arg, struct slice key, uint32_t siblings);
     /* A monotonic clock, to report how long an update took. May be NULL. */
     uint64_t (*now_ns)(void);
+    /* As update_key.run_script in core/update/update.h. May be NULL: an update with a script fails. */
+    bool (*run_script)(void *arg, struct update_script *script);
     /* The pages of large collections, as in store/pages.h. All may be NULL: collections then keep their limits. */
     int (*page_get)(void *arg, uint32_t partition, const struct position *pos, const uint8_t *id,
                     struct slice *page);

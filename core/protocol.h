@@ -177,6 +177,8 @@
 #define PROTOCOL_LEASE_OF 9
 /* The first version in which the workers of a node share their syncs through one commit log. */
 #define PROTOCOL_COMMIT_LOG 9
+/* The first version in which the setting `relaxed` applies, and an update can carry a script. */
+#define PROTOCOL_RELAXED 9
 
 struct protocol_range {
     uint8_t oldest, newest;

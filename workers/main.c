@@ -266,6 +266,16 @@ static int engine_query(void *arg, uint64_t token, const struct object *object,
     return coord_query(w->coord, token, object, request, w->engine.now_us, w->engine.wall_ms);
 }
 
+static bool engine_is_relaxed(void *arg, const struct slice *key)
+{
+    const struct conf *c = &((struct worker *)arg)->conf;
+
+    for (const struct conf_prefix *p = c->prefix; p < c->prefix + c->prefix_count; p++)
+        if (key != NULL ? slice_has_prefix(*key, slice_str(p->prefix)) : p->relaxed)
+            return p->relaxed;
+    return c->cluster.relaxed;
+}
+
 static int engine_check_mergeable(void *arg, struct slice key)
 {
     return coord_check_mergeable(((struct worker *)arg)->coord, key);
@@ -461,6 +471,7 @@ static void open_coord(struct worker *w)
 
     worker_fill_coord_conf(w, &conf);
     coord_host_fill(w, &host);
+    host.run_script = group_host_run_script;
     w->coord_memory = aligned_alloc(64, (coord_size(&conf) + 63) & ~(size_t)63);
     if (w->coord_memory == NULL)
         give_up("cannot start", -ERR_NOMEM, NULL);
@@ -591,6 +602,7 @@ static void open_clients(struct worker *w)
     w->engine.replicas = engine_replicas;
     w->engine.query = engine_query;
     w->engine.check_mergeable = engine_check_mergeable;
+    w->engine.is_relaxed = engine_is_relaxed;
     w->engine.next_coordinator = engine_next_coordinator;
     w->engine.last_coordinator = engine_last_coordinator;
     w->engine.info = worker_info_fill;
@@ -745,6 +757,7 @@ int main(int argc, char **argv)
     clients_close(w->clients);
     link_set_close(w->links);
     worker_cold_close(w);
+    coord_close(w->coord); /* stops the scripts of database 0 */
     group_host_close(w);
     catalog_host_close(w);
     vnode_host_fini(w);

@@ -111,6 +111,9 @@ enum command_flags {
 #define KEY_INTERSECTS (1 << 18)
 #define KEY_SUBTRACTS  (1 << 19)
 
+/* In the available database, an update of a relaxed key can run its data handler. */
+#define KEY_RELAXED (1 << 20)
+
 /* A function uses keys with the rights of its caller. So changing a library can affect any key of any database. */
 #define KEY_VIA_FUNCTION  (1 << 24) /* argument 1 names the function that gets the keys */
 #define KEY_VIA_LIBRARIES (1 << 25) /* it changes libraries */

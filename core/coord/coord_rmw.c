@@ -10,7 +10,7 @@
 
 static bool depends_on_old(const struct msg_PUT *put)
 {
-    return put->op == PUT_EXPIRE || put->op == PUT_UPDATE ||
+    return put->op == PUT_EXPIRE || (put->op == PUT_UPDATE && !COORD_BUG(CONDITION_UNORDERED)) ||
            (put->flags & (PUT_KEEP_TTL | PUT_RETURN_OLD)) != 0 ||
            (put->op == PUT_DELETE && (put->flags & PUT_HAS_CONTEXT) == 0);
 }

@@ -32,6 +32,8 @@ static int execute(struct coord *c, uint32_t partition, const struct msg_PUT *pu
     const struct mergeable_write *write = &key->state.write;
     uint64_t horizon_ms;
 
+    key->run_script = c->host.run_script;
+    key->script_arg = c->host.arg;
     if (put->op != PUT_UPDATE) {
         if (key->state.type == MERGEABLE_NONE && put->op == PUT_EXPIRE)
             return COORD_UNCHANGED;

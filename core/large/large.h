@@ -75,6 +75,9 @@ uint64_t large_due_us(const struct large *l);
 /* A call of host.fetch has ended. */
 void large_fetched(struct large *l, uint64_t token);
 
+/* The key's waiting script can continue. */
+void large_wake(struct large *l, const struct position *pos);
+
 /* Queue a request behind the job for which `reason` has just been returned. false: there is no room. */
 bool large_enqueue(struct large *l, enum wait_reason reason, uint64_t request);
 

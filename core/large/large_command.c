@@ -133,6 +133,15 @@ static int pause_job(struct update_key *key)
     return pause_and_prefetch(job);
 }
 
+/* A script has a time limit of its own, so its waits count as progress. */
+static int yield_job(struct update_key *key, bool waits)
+{
+    struct large_job *job = key->pause_arg;
+
+    job->k->l->jobs.progress_us = job->k->l->now_us;
+    return end_step(job, waits ? WAIT_RETRY : 1);
+}
+
 static int load_state(struct large_job *job, struct mergeable *s)
 {
     const struct large_command *command = &job->command;
@@ -167,8 +176,11 @@ static int execute(struct large_job *job)
     struct large *l = job->k->l;
     struct large_command *command = &job->command;
     struct resp_out *reply = &command->reply;
-    struct update_key key = {
-        .name = command->key, .now_ns = l->host.now_ns, .pause = pause_job, .pause_arg = job};
+    struct update_key key = {.name = command->key,
+                             .now_ns = l->host.now_ns,
+                             .pause = pause_job,
+                             .pause_arg = job,
+                             .yield = yield_job};
     uint64_t started_ns = key.now_ns != NULL ? key.now_ns() : 0;
     int rc = load_state(job, &key.state);
 
@@ -430,16 +442,21 @@ static int limit_direct(struct update_key *key)
     return key->state.paged != NULL && has_done(key, DIRECT_WORK) ? TOO_LONG : 0;
 }
 
+static int end_direct(struct update_key *key, bool waits)
+{
+    (void)waits;
+    key->work = DIRECT_WORK + 1;
+    return TOO_LONG;
+}
+
 int large_command_begin(struct update_key *key, struct slice request)
 {
     size_t leaves = key->state.paged != NULL ? DIRECT_PAGED_LEAVES : DIRECT_INLINE_LEAVES;
 
     key->pause = limit_direct;
+    key->yield = end_direct;
     jobs_of(key)->loaded_bytes = jobs_of(key)->misses = 0;
-    if (request.len <= leaves * key->state.store->leaf_bytes)
-        return 0;
-    key->work = DIRECT_WORK + 1;
-    return TOO_LONG;
+    return request.len <= leaves * key->state.store->leaf_bytes ? 0 : end_direct(key, false);
 }
 
 int large_command_fail(struct large *l, const struct position *pos, const struct object *own,

@@ -332,6 +332,14 @@ void large_fetched(struct large *l, uint64_t token)
     }
 }
 
+void large_wake(struct large *l, const struct position *pos)
+{
+    struct large_key *k = large_find(l, pos);
+
+    if (k != NULL)
+        make_ready(k);
+}
+
 /* A step of garbage collection deletes more pages than a step of a rewrite creates. */
 static void take_turn(struct large_key *k)
 {

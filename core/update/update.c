@@ -10,6 +10,7 @@
 #include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_timing.h"
+#include "core/planted.h"
 #include "core/update/update_ranks.h"
 
 #include <stdlib.h>
@@ -30,11 +31,16 @@ enum { LEAST_WORK = 32 };
 /* The coordinator holds the reply of an update until that has its quorum. */
 #define REPLY_BYTES ((size_t)20 << 20)
 
+/* The short scripts of one request yield when they have run so long together. */
+#define SCRIPTS_SLICE_US 2000
+
 struct host {
     struct update_key *keys;
     const struct update_copies *all; /* in place of the keys */
     struct update_copy absent;
     uint32_t count;
+    bool is_batch;
+    uint64_t scripts_us;       /* since the last yield */
     struct update_key *opened; /* last */
     uint64_t now_ms;
     uint64_t (*now_ns)(void);
@@ -102,8 +108,9 @@ static void write_member(struct data_txn *txn, struct update_key *key, enum data
                          struct slice name, struct slice bytes)
 {
     update_ranks_outdate(key);
-    (txn->increments ? mergeable_increment
-                     : mergeable_assign)(&key->state, (enum mergeable_type)type, name, bytes);
+    (txn->increments && !(COORD_BUG(SCRIPT_ASSIGNS) && txn->in_script)
+         ? mergeable_increment
+         : mergeable_assign)(&key->state, (enum mergeable_type)type, name, bytes);
     charge_access(txn, &key->state);
 }
 
@@ -185,12 +192,11 @@ static enum mergeable_type type_of_insert(uint32_t argc, const struct slice *arg
     return is_set ? MERGEABLE_SET : data_call_is(argv[2], "hash") ? MERGEABLE_HASH : MERGEABLE_NONE;
 }
 
-static bool run_insert(void *arg, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+static bool run_insert(struct data_txn *txn, uint32_t argc, const struct slice *argv,
                        struct resp_out *reply)
 {
     struct mergeable_member member;
 
-    (void)arg;
     if (argc < 2 || !data_call_is(argv[0], "insert"))
         return false;
     struct update_key *key = open_key(txn, argv[1], &(struct data_head){0}, &(struct slice){0});
@@ -210,6 +216,65 @@ static bool run_insert(void *arg, struct data_txn *txn, uint32_t argc, const str
         charge_access(txn, &key->state);
     }
     resp_ok(reply);
+    return true;
+}
+
+/* Scripts. */
+
+bool update_script_yield(const struct update_script *script, bool waits)
+{
+    struct host *h = script->txn->keyspace->context;
+    struct mergeable *s = &h->keys->state;
+
+    if (COORD_BUG(PAUSED_SCRIPT_STORED) && !waits)
+        return false;
+    h->scripts_us = 0;
+    /* After a miss, the script may be looping on wrong replies. */
+    if (s->error == 0 && script->txn->error == 0)
+        s->error =
+            s->paged != NULL && s->paged->missed ? -ERR_COLD : h->keys->yield(h->keys, waits);
+    if (s->error != 0)
+        data_txn_fail(script->txn, s->error);
+    return script->txn->error == 0;
+}
+
+/* A script's long reply comes in chunks, but the coordinator takes one buffer. */
+static void join_chunks(struct data_txn *txn, struct resp_out *reply)
+{
+    size_t len = resp_len(reply);
+    struct buf joined = {0};
+    uint8_t *to = len <= REPLY_BYTES ? buf_reserve(&joined, len) : NULL;
+
+    if (to == NULL) {
+        data_txn_fail(txn, len > REPLY_BYTES ? -ERR_LIMIT : -ERR_NOMEM);
+        return;
+    }
+    resp_read(reply, to, len);
+    buf_filled(&joined, len);
+    buf_free(&reply->buf);
+    reply->buf = joined;
+}
+
+static bool run_extension(void *arg, struct data_txn *txn, uint32_t argc, const struct slice *argv,
+                          struct resp_out *reply)
+{
+    struct host *h = txn->keyspace->context;
+    const struct update_key *key = h->keys;
+
+    (void)arg;
+    if (argc != 3 || !data_call_is(argv[0], UPDATE_SCRIPT))
+        return run_insert(txn, argc, argv, reply);
+    if (key->run_script == NULL || key->yield == NULL)
+        return false;
+    struct update_script script = {txn, key->name, argv[1], argv[2], reply, h->is_batch, 0};
+
+    if (h->scripts_us >= SCRIPTS_SLICE_US)
+        update_script_yield(&script, false);
+    while (txn->error == 0 && !key->run_script(key->script_arg, &script))
+        update_script_yield(&script, true);
+    h->scripts_us += script.used_us;
+    if (reply->sealed > 0)
+        join_chunks(txn, reply);
     return true;
 }
 
@@ -280,13 +345,13 @@ static int execute(struct host *host, const struct data_lender *lender, struct s
                                            .execution_ns = host->now_ns,
                                            .lender = lender,
                                            .pause = pauses ? pause_request : NULL};
-    static const struct data_request_extension insert = {.run = run_insert};
+    static const struct data_request_extension extension = {.run = run_extension};
     struct buf effects = {0};
     int rc = data_request_execute_with(&keyspace, &effects, request, may_write, reply,
-                                       may_write ? &insert : NULL);
+                                       may_write ? &extension : NULL);
 
     buf_free(&effects);
-    return rc;
+    return COORD_BUG(FAILED_SCRIPT_STORED) && rc == -ERR_DENIED ? 0 : rc;
 }
 
 void update_reply_too_large(const struct mergeable *s, struct resp_out *reply, int error)
@@ -328,7 +393,8 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
                                               .remove = remove_member};
     struct host host = {.keys = keys, .count = count, .now_ms = now_ms};
 
-    if (count == 1 && request.len > 0 && request.data[0] == DATA_REQUEST_BATCH)
+    host.is_batch = count == 1 && request.len > 0 && request.data[0] == DATA_REQUEST_BATCH;
+    if (host.is_batch)
         host.now_ns = keys->now_ns;
     rand_seed(&host.rand, seed);
     int rc = execute(&host, &lender, request, may_write, reply);

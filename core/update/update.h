@@ -10,6 +10,25 @@
 #define UPDATE_ACCESS_WORK 4096
 #define UPDATE_SLICE_WORK  ((size_t)128 * UPDATE_ACCESS_WORK) /* between two pauses */
 
+/* A request carries EVAL, EVALSHA or FCALL as a command of three words: this one, then `rules` and `command` of struct update_script.
+ * It needs PROTOCOL_RELAXED. */
+#define UPDATE_SCRIPT "lua"
+
+/* One script of an update. Its commands run in the update's transaction, so an execution that is discarded has no effect. */
+struct update_script {
+    struct data_txn *txn;
+    struct slice key;
+    struct slice rules;   /* the caller's ACL rules */
+    struct slice command; /* as data_request_add_command() encodes it */
+    struct resp_out *reply;
+    bool in_batch;    /* after a failure, its sender repeats it in a smaller batch */
+    uint64_t used_us; /* set by run_script */
+};
+
+/* Let the event loop run. With `waits`, the script has nothing to do for a moment. If the execution cannot pause, the transaction
+ * fails, and the coordinator starts over in one that can. Returns false after a failure. */
+bool update_script_yield(const struct update_script *script, bool waits);
+
 struct update_key {
     struct slice name;
     struct mergeable state;
@@ -21,6 +40,11 @@ struct update_key {
     void *pause_arg;
     uint64_t work;  /* so far, if `pause` is set */
     bool is_random; /* a command has drawn members */
+
+    /* Write the script's reply, or fail its transaction. False: no interpreter is free yet. Both are NULL without scripts. */
+    bool (*run_script)(void *arg, struct update_script *script);
+    void *script_arg;
+    int (*yield)(struct update_key *key, bool waits); /* as `pause`, whatever the work so far */
 
     /* Private. All zero at first. */
     struct update_window *window; /* members that have been read by rank */

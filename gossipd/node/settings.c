@@ -68,8 +68,9 @@ static void add_prefix(struct settings *s, const struct conf_prefix *p)
     for (char *c = key; *c != 0; c++)
         if ((unsigned char)*c < ' ')
             *c = '?';
-    snprintf(value, sizeof value, "n=%u r=%u w=%u pr=%u pw=%u dw=%u%s", p->n, p->r, p->w, p->pr,
-             p->pw, p->dw, p->mergeable_types ? "" : " mergeable_types=no");
+    snprintf(value, sizeof value, "n=%u r=%u w=%u pr=%u pw=%u dw=%u%s%s", p->n, p->r, p->w, p->pr,
+             p->pw, p->dw, p->mergeable_types ? "" : " mergeable_types=no",
+             p->relaxed ? " relaxed=yes" : "");
     add_line(s, key, value);
 }
 

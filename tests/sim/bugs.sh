@@ -159,6 +159,10 @@ LATE_PATCH_IS_DEAD 6 --scene late-patch : the scene has lost an acknowledged mem
 STALE_IGNORES_PATCH 6 --scene stale-primaries : the scene has lost an acknowledged member
 DEL_TAKES_PATCH_VECTOR 6 --scene deleted-patch : has .*, and its history gives
 PATCH_FOR_COORDINATOR 6 --scene two-primaries : the scene has lost an acknowledged member
+CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
+FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script
+PAUSED_SCRIPT_STORED 6 --scene relaxed : despite pauses
+SCRIPT_ASSIGNS 6 --scene relaxed : after a partition
 WATERMARK_IS_LOCAL 6 --scene cut : the watermark of node .* in partition .* omits node
 WATERMARK_SKIPS_CUT 6 --scene cut : the watermark of node .* in partition .* omits node
 WATERMARK_SKIPS_JOINING 6 --scene join : the watermark of node .* in partition .* omits node

@@ -146,10 +146,10 @@ static void set_up(struct sim *s, uint32_t leaf_bytes)
 
 struct sim *command_start_cluster(const struct sim_options *options, uint32_t leaf_bytes)
 {
-    static struct sim *s; /* stays reachable for the leak checker */
+    static struct buf all; /* they stay reachable for the leak checker */
+    struct sim *s = calloc(1, sizeof *s);
 
-    s = calloc(1, sizeof *s);
-    ASSERT(s != NULL);
+    ASSERT(s != NULL && buf_append(&all, &s, sizeof(void *)) == 0);
     s->options =
         (struct sim_options){.seed = options->seed, .log = options->log, .cold = options->cold};
     streams_seed(&s->streams, ~options->seed);

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "tests/group/group_sim.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/mergeable/relaxed.h"
 
 #include <getopt.h>
 #include <poll.h>
@@ -28,6 +29,7 @@ static const struct {
 #undef X
 #define X(name, text) {#name, text, BUG_##name, OF_MERGEABLE},
 #include "core/planted_mergeable.def"
+#include "core/planted_update.def"
 #undef X
 #define X(name, text) {#name, text, BUG_##name, OF_DATACENTERS},
 #include "core/planted_datacenters.def"
@@ -70,6 +72,7 @@ struct batch {
     bool shards;    /* each run of the groups has a sharded database */
     bool splits;    /* which has data before it gets its shards */
     bool placement; /* and several data centres */
+    bool relaxed;   /* the mergeable types get their commands in scripts */
     const char *bug;
     const char *program;
     bool archives;          /* the runs of the groups make incremental backups */
@@ -101,6 +104,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
         if (b->followers)
             group_sim_use_followers();
         group_sim_use_protocol(b->protocol);
+        if (b->relaxed)
+            relaxed_use_scripts();
         if (b->archives)
             group_sim_use_archives();
         if (b->splits)
@@ -114,7 +119,12 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
                 trace ^= sim_run_mergeable_races(&options);
                 trace ^= sim_run_mergeable(&options);
             }
-            trace ^= sim_run_mergeable_scene(&options);
+            bool only_relaxed = options.scene != NULL && strcmp(options.scene, RELAXED_SCENE) == 0;
+
+            if (!only_relaxed)
+                trace ^= sim_run_mergeable_scene(&options);
+            if (only_relaxed || b->relaxed)
+                trace ^= relaxed_run(&options);
         }
         if (b->datacenters && (!b->database_0 || seed % DATACENTERS_EVERY == 1))
             trace ^= sim_run_datacenters(&options);
@@ -153,6 +163,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
         printf(" --scene %s", b->options.scene);
     if (b->options.ring)
         printf(" --ring");
+    if (b->relaxed)
+        printf(" --relaxed");
     if (b->followers)
         printf(" --followers");
     if (b->archives)
@@ -292,6 +304,7 @@ static void usage(FILE *out)
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
         "those with DW, which have to survive every power cut;\n"
+        "--relaxed is --mergeable with commands inside scripts, and with conditional writes;\n"
         "--archives is --groups with incremental backups;\n"
         "--protocol N holds the groups at that version of core/protocol.h, from 8 on;\n"
         "--followers is --groups with clients that read from followers;\n"
@@ -344,33 +357,21 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
-                                            {"bug", required_argument, NULL, 'b'},
-                                            {"jobs", required_argument, NULL, 'j'},
-                                            {"nodes", required_argument, NULL, 'n'},
-                                            {"ops", required_argument, NULL, 'o'},
-                                            {"until-failure", no_argument, NULL, 'u'},
-                                            {"trace", no_argument, NULL, 't'},
-                                            {"ring", no_argument, NULL, 'r'},
-                                            {"repair", no_argument, NULL, 'e'},
-                                            {"early", no_argument, NULL, 'E'},
-                                            {"cold", no_argument, NULL, 'c'},
-                                            {"log", no_argument, NULL, 'l'},
-                                            {"list-bugs", no_argument, NULL, 'L'},
-                                            {"check-replay", no_argument, NULL, 'R'},
-                                            {"groups", no_argument, NULL, 'g'},
-                                            {"shards", no_argument, NULL, 'S'},
-                                            {"mergeable", no_argument, NULL, 'm'},
-                                            {"datacenters", no_argument, NULL, 'd'},
-                                            {"scene", required_argument, NULL, 'N'},
-                                            {"placement", no_argument, NULL, 'P'},
-                                            {"followers", no_argument, NULL, 'F'},
-                                            {"splits", no_argument, NULL, 'p'},
-                                            {"archives", no_argument, NULL, 'A'},
-                                            {"protocol", required_argument, NULL, 'v'},
-                                            {"strings", no_argument, NULL, 'K'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {NULL, 0, NULL, 0}};
+    static const struct option options[] = {
+        {"seeds", required_argument, NULL, 's'}, {"bug", required_argument, NULL, 'b'},
+        {"jobs", required_argument, NULL, 'j'},  {"nodes", required_argument, NULL, 'n'},
+        {"ops", required_argument, NULL, 'o'},   {"until-failure", no_argument, NULL, 'u'},
+        {"trace", no_argument, NULL, 't'},       {"ring", no_argument, NULL, 'r'},
+        {"repair", no_argument, NULL, 'e'},      {"early", no_argument, NULL, 'E'},
+        {"cold", no_argument, NULL, 'c'},        {"log", no_argument, NULL, 'l'},
+        {"list-bugs", no_argument, NULL, 'L'},   {"check-replay", no_argument, NULL, 'R'},
+        {"groups", no_argument, NULL, 'g'},      {"shards", no_argument, NULL, 'S'},
+        {"mergeable", no_argument, NULL, 'm'},   {"datacenters", no_argument, NULL, 'd'},
+        {"scene", required_argument, NULL, 'N'}, {"placement", no_argument, NULL, 'P'},
+        {"followers", no_argument, NULL, 'F'},   {"splits", no_argument, NULL, 'p'},
+        {"archives", no_argument, NULL, 'A'},    {"protocol", required_argument, NULL, 'v'},
+        {"relaxed", no_argument, NULL, 'x'},     {"strings", no_argument, NULL, 'K'},
+        {"help", no_argument, NULL, 'h'},        {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -389,7 +390,8 @@ int main(int argc, char **argv)
             inject_bug(&b, optarg, find_bug(optarg));
         else if (c == 'g' || c == 'S' || c == 'p' || c == 'F' || c == 'P' || c == 'A')
             b.database_0 = b.mergeable = b.datacenters = false;
-        else if (c == 'm' || (c == 'N' && sim_has_mergeable_scene(b.options.scene = optarg)))
+        else if (c == 'm' || c == 'x' ||
+                 (c == 'N' && sim_has_mergeable_scene(b.options.scene = optarg)))
             b.database_0 = b.groups = b.datacenters = false;
         else if (c == 'd' || (c == 'N' && sim_has_scene(b.options.scene = optarg)))
             b.database_0 = b.groups = b.mergeable = false;
@@ -423,6 +425,7 @@ int main(int argc, char **argv)
             usage(c == 'h' ? stdout : stderr);
             return c == 'h' ? 0 : 2;
         }
+        b.relaxed |= c == 'x';
         b.shards |= c == 'S';
         b.archives |= c == 'A';
         b.splits |= c == 'p';

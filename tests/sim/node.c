@@ -9,6 +9,7 @@
 #include "core/coord/coord_delta.h"
 #include "core/coord/ship_gaps.h"
 #include "core/large/large.h"
+#include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>
@@ -529,6 +530,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
 {
     struct worker *w = &s->node[node].worker[worker];
     struct coord_host host = {.arg = w,
+                              .run_script = relaxed_run_script,
                               .send = host_send,
                               .reachable = host_reachable,
                               .silent = host_silent,

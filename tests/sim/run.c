@@ -5,6 +5,7 @@
 #include "base/hash.h"
 #include "core/protocol.h"
 #include "core/ring/claim.h"
+#include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>
@@ -153,7 +154,7 @@ static void set_up(struct sim *s)
     s->block = (unsigned)(s->amnesia ? sim_range(s, 2, 4) : sim_range(s, 4, 32));
     s->handoff_always = sim_percent(s, 70);
     s->protocol = sim_percent(s, 80) || s->mergeable ? PROTOCOL_NEWEST : PROTOCOL_READ_FIRST - 1;
-    if (s->mergeable && s->options.seed % 7 == 0)
+    if (s->mergeable && s->options.seed % 7 == 0 && !relaxed_uses_scripts())
         s->protocol = PROTOCOL_DROPPED_RUNS - 1;
     set_up_repair(s);
     s->wrong_clocks &= n > 1; /* a single replica has nobody to compare its clock with */

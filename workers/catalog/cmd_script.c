@@ -4,9 +4,12 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/linearizable/data/data_request.h"
 #include "core/protocol.h"
 #include "workers/client/conn_impl.h"
 #include "workers/database/database.h"
+#include "workers/database/database_update.h"
+#include "workers/database/relaxed.h"
 #include "workers/script/script_check.h"
 
 static enum call_result stall(struct call *call, enum conn_stall why)
@@ -116,12 +119,32 @@ enum call_result scripts_note_executed(struct call *call)
     return end_command(call, cache_script(call));
 }
 
+static enum call_result run_at_coordinator(struct call *call)
+{
+    struct slice key = call->argv[3];
+
+    if (!call_key_ok(call, key))
+        return CALL_DONE;
+    int rc = data_request_begin(&call->clients->request, DATA_REQUEST_COMMAND,
+                                call->conn->out.protocol | database_trailer_options(call), 0);
+
+    rc = rc != 0 ? rc : relaxed_encode_script(call, &(struct scripts_overlay){0});
+    return database_update_send(call, key, rc, database_update_answer, 0, &(struct buf){0});
+}
+
 enum call_result cmd_eval(struct call *call)
 {
-    if (database_is_linearizable(call->conn) &&
-        (scripts_catch_up(call) == CALL_AGAIN || cache_script(call) == CALL_AGAIN))
+    bool linearizable = database_is_linearizable(call->conn);
+    char text[CALL_ERROR_SIZE];
+
+    /* A reload can withdraw `relaxed` during a check, whose result must not reach the next command. */
+    if (!linearizable && call->conn->scripts.check == SCRIPT_CHECKING)
+        return catalog_wait_for_steps(call);
+    if (!linearizable && relaxed_refusal(call, text) != NULL)
+        return end_command(call, call_refuse(call, text));
+    if (scripts_catch_up(call) == CALL_AGAIN || cache_script(call) == CALL_AGAIN)
         return CALL_AGAIN;
-    return end_command(call, run_at_leader(call));
+    return end_command(call, linearizable ? run_at_leader(call) : run_at_coordinator(call));
 }
 
 enum call_result scripts_refuse(struct call *call, struct slice text, int error)

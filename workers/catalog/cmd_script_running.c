@@ -1,5 +1,6 @@
 /* SCRIPT KILL, FUNCTION KILL and FUNCTION STATS. A request to the database would wait behind the script, so the command asks the leader's worker
- * directly. A script across shards runs in its client's worker, so for a sharded database it asks all workers. Runs in workers. */
+ * directly. A script across shards runs in its client's worker, so for a sharded database it asks all workers. So it does for
+ * the available database, whose scripts run at their keys' coordinators. Runs in workers. */
 #include "base/err.h"
 #include "base/varint.h"
 #include "core/catalog/catalog_library.h"
@@ -7,6 +8,7 @@
 #include "workers/client/call.h"
 #include "workers/client/conn_impl.h"
 #include "workers/database/database.h"
+#include "workers/database/relaxed.h"
 
 #define NOT_BUSY "NOTBUSY No scripts in execution right now."
 
@@ -140,11 +142,13 @@ static enum call_result send_to_databases(struct call *call, pending_finish_fn *
 
     for (; p->issued < p->count; p->issued++) {
         uint32_t database = p->issued;
+        bool exists = group_exists(&groups, database);
 
-        if (!group_exists(&groups, database) || !concerns(call->conn, database))
+        if (!(exists || (database == 0 && relaxed_advice(e, NULL) == NULL)) ||
+            !concerns(call->conn, database))
             continue;
         /* A split may have ended, although this worker has not heard of that yet. */
-        if (group_announced_shards(e->view, database) == 1) {
+        if (exists && group_announced_shards(e->view, database) == 1) {
             send_to_group(call, p, database);
         } else if (!send_to_all_workers(call, p, database)) {
             conn_stall(call->conn, CONN_BUSY);

@@ -106,7 +106,7 @@ struct clients_hooks {
     void (*users_changed)(struct clients *c); /* clients_users_changed() */
     void (*const *spread_ops)(struct clients *c, uint64_t asker, struct slice words,
                               struct resp_out *out); /* by enum spread_op */
-    pending_answer_fn *answer_update;                /* cmd_mergeable_answer() */
+    pending_answer_fn *answer_update;                /* database_update_answer() */
 };
 
 struct clients {

@@ -232,6 +232,8 @@ struct engine {
 
     /* As coord_check_mergeable(). May be NULL: always 0. */
     int (*check_mergeable)(void *arg, struct slice key);
+    /* Is `relaxed` set for this key, or with NULL for any key? May be NULL: no. */
+    bool (*is_relaxed)(void *arg, const struct slice *key);
 
     /* Requests for these keys, at most LIMIT_PREFETCH, are likely to come next. May be NULL. */
     void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);

@@ -9,8 +9,8 @@
  *                                     └───────────────► REPLYING ───► NONE     nothing for a leader
  *
  * EXEC returns CALL_AGAIN whenever it must wait, and continues from its state. In the available database 0
- * a transaction uses at most one key. Several commands on it go to its coordinator, which takes the leader's
- * place. A single one is local. */
+ * a transaction uses at most one key, unless its keys are relaxed. Several commands on a key go to its coordinator, which
+ * takes the leader's place. A single one is local. */
 #ifndef CLOCKWISE_WORKERS_TRANSACTION_H
 #define CLOCKWISE_WORKERS_TRANSACTION_H
 
@@ -41,6 +41,7 @@ struct transaction {
     bool adds_scripts;  /* a queued command stores a new script after the commit */
     bool libraries;     /* while queueing: a queued command changes libraries after the commit */
     bool submitted;     /* the leader got a request, whose reply ends EXEC in the statistics */
+    bool relaxed;       /* from CHECKED on: it runs as in transaction_split.h */
     uint32_t count;     /* commands in the queue */
     uint32_t local;     /* from CHECKED on: those that the leader does not get */
     struct buf queue;   /* per command: a byte that says where it runs, then as in data_request.h */

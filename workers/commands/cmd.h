@@ -3,6 +3,7 @@
 #define CLOCKWISE_WORKERS_CMD_H
 
 #include "workers/client/call.h"
+#include "workers/database/database_update.h"
 
 /* The Redis whose command set and replies clients may expect. */
 #define CMD_REDIS_VERSION "7.4.0"
@@ -55,9 +56,6 @@ enum call_result cmd_mergeable_read_with(struct call *call, pending_finish_fn *f
 /* Append the command as a data request with these options. */
 int cmd_mergeable_encode(const struct call *call, uint8_t options, struct buf *request);
 
-/* Pass on the reply of a command that the coordinator has executed. */
-pending_answer_fn cmd_mergeable_answer;
-
 /* Why the available database refuses this line of a CMD_MERGEABLE command, as an error reply. NULL if it does not. */
 const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_SIZE]);
 
@@ -66,11 +64,6 @@ const char *cmd_mergeable_unavailable(const struct engine *e, struct slice key);
 
 /* Can this command line be a part of an update? */
 bool cmd_mergeable_runs(const struct call *call);
-
-/* Send the request in clients->request to the key's coordinator, as call_put_indexed() does, and empty
- * that buffer. `encoded` is the result of the encoding. The answer's context is the reply. */
-enum call_result cmd_mergeable_send(struct call *call, struct slice key, int encoded,
-                                    pending_answer_fn *answer, int64_t arg0, struct buf *index);
 
 /* The password, which is empty or a hash, for the default user: see catalog_wait_change_step(). */
 enum call_result cmd_acl_set_password(struct call *call, const char *password);

@@ -8,11 +8,10 @@
 #include "core/protocol.h"
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"
+#include "workers/database/relaxed.h"
 
 #include <stdio.h>
 #include <stdlib.h>
-
-#define REQUEST_KEEP ((size_t)64 << 10)
 
 /* Refusals. */
 
@@ -51,15 +50,16 @@ const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_
     uint32_t option = condition_of(call);
     char title[COMMAND_NAME_SIZE];
     const char *why = NULL;
+    const char *advice = option != 0 ? relaxed_advice(call->engine, &call->argv[1]) : NULL;
 
-    if (option != 0) {
+    if (advice != NULL) {
         bool merges = call_is(call, option, "gt") || call_is(call, option, "lt");
 
-        snprintf(text, CALL_ERROR_SIZE, "ERR %s with %.*s is not supported: %s; %s",
+        snprintf(text, CALL_ERROR_SIZE, "ERR %s with %.*s is not supported: %s; %s%s",
                  command_title(c, title), (int)call->argv[option].len, call->argv[option].data,
                  merges ? "database 0 merges it only when all members speak protocol 8"
                         : "database 0 is not linearizable",
-                 database_advice(call->engine));
+                 database_advice(call->engine), merges ? "" : advice);
         return text;
     }
     for (uint32_t i = 0; why == NULL && (i = command_next_key(c, call->argc, call->argv, i)) != 0;)
@@ -86,43 +86,6 @@ int cmd_mergeable_encode(const struct call *call, uint8_t options, struct buf *r
     return rc != 0 ? rc : data_request_add_command(request, call->argc, call->argv);
 }
 
-static void pass_reply(struct pending *p, struct slice reply, struct resp_out *out)
-{
-    p->counted = database_take_trailers(p->conn->clients, p, &reply);
-    database_count_reply(p, command_at(p->command), p->argc, reply);
-    resp_raw(out, reply.data, reply.len);
-}
-
-void cmd_mergeable_answer(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                          struct resp_out *out)
-{
-    (void)part;
-    if (answer->status != 0)
-        call_status(p, answer, out);
-    else
-        pass_reply(p, answer->context, out);
-}
-
-enum call_result cmd_mergeable_send(struct call *call, struct slice key, int encoded,
-                                    pending_answer_fn *answer, int64_t arg0, struct buf *index)
-{
-    struct buf *request = &call->clients->request;
-    struct msg_PUT put = {.key = key, .value = buf_slice(request), .op = PUT_UPDATE};
-    enum call_result result;
-
-    if (encoded == -ERR_NOMEM)
-        result = call_error(call, "ERR out of memory");
-    else if (encoded != 0 || put.value.len > LIMIT_VALUE)
-        result = call_errorf(
-            call, "ERR command exceeds maximum allowed size (%u bytes in database 0); %s",
-            LIMIT_VALUE, database_advice(call->engine));
-    else
-        result = call_put_indexed(call, &put, answer, arg0, index);
-    buf_clear(request);
-    buf_shrink(request, REQUEST_KEEP);
-    return result;
-}
-
 enum call_result cmd_mergeable_write(struct call *call)
 {
     char text[CALL_ERROR_SIZE];
@@ -132,18 +95,18 @@ enum call_result cmd_mergeable_write(struct call *call)
         return call_refuse(call, refusal);
     if (!call_key_ok(call, call->argv[1]))
         return CALL_DONE;
-    return cmd_mergeable_send(
+    return database_update_send(
         call, call->argv[1],
         cmd_mergeable_encode(call, database_trailer_options(call), &call->clients->request),
-        cmd_mergeable_answer, 0, &(struct buf){0});
+        database_update_answer, 0, &(struct buf){0});
 }
 
 enum call_result cmd_data(struct call *call)
 {
-    if (!(call->command->flags & CMD_MERGEABLE))
-        return cmd_linearizable_only(call);
     char text[CALL_ERROR_SIZE];
 
+    if (!(call->command->flags & CMD_MERGEABLE) && relaxed_refusal(call, text) != NULL)
+        return call_refuse(call, text);
     if (call->command->flags & CMD_WRITE)
         return cmd_mergeable_write(call);
     const char *refusal = call->conn->gather == NULL ? cmd_mergeable_refusal(call, text) : NULL;

@@ -62,7 +62,7 @@ static void send_reply(struct pending *p, struct slice reply, struct resp_out *o
     else if (p->failed)
         call_status(p, &p->error, out);
     else
-        cmd_mergeable_answer(p, 0, &(struct coord_reply){.context = reply}, out);
+        database_update_answer(p, 0, &(struct coord_reply){.context = reply}, out);
     resp_clear(&p->parts);
 }
 

@@ -2,8 +2,10 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_call.h"
 #include "workers/client/spread.h"
+#include "workers/commands/cmd.h"
 #include "workers/commands/expiry.h"
 #include "workers/database/database.h"
+#include "workers/database/relaxed.h"
 
 #include <stdio.h>
 
@@ -27,13 +29,19 @@ static bool replicas_option(struct call *call, uint32_t i, uint8_t *out)
     return true;
 }
 
-static bool refuse_condition(struct call *call, const char *options)
+/* A condition makes SET an update, whose options the coordinator parses. Without `relaxed`, it replies the error. */
+static bool take_condition(struct call *call, const char *options, struct msg_PUT *put)
 {
-    call_refusef(call,
-                 "ERR SET with %s is not supported: in database 0 it could succeed on "
-                 "both sides of a network partition; %s",
-                 options, database_advice(call->engine));
-    return false;
+    const char *advice = relaxed_advice(call->engine, &call->argv[1]);
+
+    if (advice == NULL)
+        put->op = PUT_UPDATE;
+    else
+        call_refusef(call,
+                     "ERR SET with %s is not supported: in database 0 it could succeed on "
+                     "both sides of a network partition; %s%s",
+                     options, database_advice(call->engine), advice);
+    return advice == NULL;
 }
 
 /* SET's options from argument 3 on. Replies the error and returns false. */
@@ -57,9 +65,12 @@ static bool set_options(struct call *call, struct msg_PUT *put)
                 return false;
             }
         } else if (call_is(call, i, "nx") || call_is(call, i, "xx")) {
-            return refuse_condition(call, "NX or XX");
+            if (!take_condition(call, "NX or XX", put))
+                return false;
         } else if (call_is(call, i, "ifeq") || call_is(call, i, "ifne")) {
-            return refuse_condition(call, "IFEQ or IFNE");
+            if (!take_condition(call, "IFEQ or IFNE", put))
+                return false;
+            i++;
         } else if (call_is(call, i, "ifrev") || call_is(call, i, "lease")) {
             call_errorf(
                 call,
@@ -82,6 +93,10 @@ enum call_result cmd_set(struct call *call)
 
     if (call->argc > 3 && !set_options(call, &put))
         return CALL_DONE;
+    if (put.op == PUT_UPDATE && (put.w != 0 || put.flags & PUT_HAS_CONTEXT))
+        return call_error(call, "ERR SET with a condition takes neither W nor CTX");
+    if (put.op == PUT_UPDATE)
+        return cmd_mergeable_write(call);
     if (!call_key_ok(call, put.key) || !call_value_ok(call, put.value))
         return CALL_DONE;
     return call_put(call, &put, put.flags & PUT_RETURN_OLD ? call_value : call_ok, 0, 0);

@@ -75,7 +75,7 @@ int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
     c->loop = loop;
     c->engine = engine;
     c->hooks = (struct clients_hooks){flush_turn, retry_due, clients_users_changed, spread_ops,
-                                      cmd_mergeable_answer};
+                                      database_update_answer};
     engine->script_info = cmd_info_in_script;
     command_setup();
     c->started_s = clock_wall_us() / 1000000;

@@ -11,6 +11,8 @@
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"
 #include "workers/database/database_info.h"
+#include "workers/database/relaxed.h"
+#include "workers/dispatch/transaction_split.h"
 
 #include <stdio.h>
 
@@ -157,6 +159,8 @@ static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_S
         return CALL_FLUSH_DISABLED;
     if (database_is_linearizable(call->conn))
         return database_refusal(call, text);
+    if (c->flags & CMD_LINEARIZABLE_ONLY)
+        return relaxed_refusal(call, text);
     return c->flags & CMD_MERGEABLE ? cmd_mergeable_refusal(call, text) : NULL;
 }
 
@@ -175,8 +179,9 @@ bool transaction_queue(struct call *call)
     struct transaction *t = &call->conn->transaction;
     char text[CALL_ERROR_SIZE];
 
-    if (call->command->flags & CMD_LINEARIZABLE_ONLY && !database_is_linearizable(call->conn)) {
-        cmd_linearizable_only(call);
+    if (call->command->flags & CMD_LINEARIZABLE_ONLY && !database_is_linearizable(call->conn) &&
+        relaxed_refusal(call, text) != NULL) {
+        call_refuse(call, text);
         return false;
     }
     if (!keys_fit(call))
@@ -372,22 +377,42 @@ static bool uses_only(const struct call *call, struct slice *key)
     return true;
 }
 
-/* In the available database: send the commands on keys to the coordinator, if they make one update. */
-static bool place_update(struct call *call)
+/* NULL if the command can be in a transaction that is split by key. Otherwise the end of the refusal. */
+static const char *split_advice(const struct call *call)
 {
+    const struct command *c = call->command;
+    const char *advice = NULL;
+    struct slice key = {0};
+
+    if (!relaxed_offers(call) ||
+        !(transaction_split_divides(c) || (uses_only(call, &key) && key.data != NULL)))
+        return "";
+    for (uint32_t i = 0;
+         advice == NULL && (i = command_next_key(c, call->argc, call->argv, i)) != 0;)
+        advice = relaxed_advice(call->engine, &call->argv[i]);
+    return advice;
+}
+
+/* In the available database: send the commands on keys to their coordinators. Returns NULL if they make one update, or if
+ * `relaxed` allows them. Otherwise it returns the end of the refusal. */
+static const char *place_updates(struct call *call)
+{
+    struct transaction *t = &call->conn->transaction;
     struct cursor at = cursor_open(call);
     struct slice key = {0};
-    bool possible = true;
+    const char *advice = NULL;
 
-    while (possible && cursor_next(&at)) {
+    t->relaxed = false;
+    while (cursor_next(&at)) {
         if (keys_used(&at.call) == 0 || *at.place != PLACE_LOCAL)
             continue;
-        possible = cmd_mergeable_runs(&at.call) && uses_only(&at.call, &key) && key.data != NULL &&
-                   cmd_mergeable_unavailable(call->engine, key) == NULL;
+        t->relaxed |= !cmd_mergeable_runs(&at.call) || !uses_only(&at.call, &key) ||
+                      key.data == NULL || cmd_mergeable_unavailable(call->engine, key) != NULL;
+        advice = advice != NULL ? advice : split_advice(&at.call);
         *at.place = PLACE_LEADER;
-        call->conn->transaction.local--;
+        t->local--;
     }
-    return cursor_close(&at) && possible;
+    return !cursor_close(&at) ? "" : t->relaxed ? advice : NULL;
 }
 
 /* Decide where each command runs. Returns the error that refuses the whole transaction, or NULL. */
@@ -419,12 +444,14 @@ static const char *check(struct call *call, char text[CALL_ERROR_SIZE])
         return DISCARDED "the server is out of memory";
     if (refused)
         return DISCARDED "the configuration has changed, and a command is no longer allowed";
-    if (linearizable || keys <= 1 || place_update(call))
+    const char *advice = linearizable || keys <= 1 ? NULL : place_updates(call);
+
+    if (advice == NULL)
         return NULL;
     snprintf(text, CALL_ERROR_SIZE,
              DISCARDED "database 0 can run commands atomically only on one key, and only those of "
-                       "its mergeable types; %s",
-             database_advice(call->engine));
+                       "its mergeable types; %s%s",
+             database_advice(call->engine), advice);
     return text;
 }
 
@@ -648,7 +675,7 @@ static enum call_result submit_update(struct call *call)
     rc = cursor_close(&at) ? rc : -ERR_NOMEM;
     t->state = TRANSACTION_SUBMITTED; /* the answer may come at once */
     enum call_result result =
-        cmd_mergeable_send(call, key, rc, answer_update, t->local > 0, &index);
+        database_update_send(call, key, rc, answer_update, t->local > 0, &index);
 
     buf_free(&index);
     if (result == CALL_AGAIN) {
@@ -659,6 +686,37 @@ static enum call_result submit_update(struct call *call)
         note_all_remote(call);
     t->submitted = call->begun;
     return CALL_DONE;
+}
+
+/* Once this has begun, a change of the user's rules no longer stops the transaction. */
+static void begin_split(struct call *call)
+{
+    struct transaction *t = &call->conn->transaction;
+    struct transaction_split split = {.answer = answer_exec};
+    struct scripts_overlay scripts = {0};
+    struct cursor at = cursor_open(call);
+    int rc = 0;
+
+    while (rc == 0 && cursor_next(&at)) {
+        struct sent sent = {(uint32_t)(at.call.command - command_at(0)), at.call.argc};
+
+        if (at.call.command->flags & CMD_SCRIPT && *at.place <= PLACE_LEADER)
+            rc = scripts_foresee(&at.call, &scripts);
+        if (rc != 0 || *at.place != PLACE_LEADER)
+            continue;
+        rc = transaction_split_add(&split, &at.call, &scripts);
+        rc = rc != 0 ? rc : buf_append(&split.index, &sent, sizeof sent);
+    }
+    t->adds_scripts = scripts.added != NULL;
+    catalog_free(scripts.added);
+    struct pending *p = transaction_split_begin(call, &split, cursor_close(&at) ? rc : -ERR_NOMEM);
+
+    t->state = TRANSACTION_SUBMITTED;
+    t->submitted = p != NULL;
+    if (p != NULL && has_local_part(t))
+        p->arg[0] = true;
+    else if (p != NULL)
+        note_all_remote(call);
 }
 
 /* EXEC: the local part. */
@@ -757,6 +815,11 @@ enum call_result cmd_exec(struct call *call)
         if (t->state == TRANSACTION_REPLYING)
             resp_array(call_out(call), t->count);
     }
+    if (t->state == TRANSACTION_CHECKED && t->relaxed)
+        begin_split(call);
+    if (t->state == TRANSACTION_SUBMITTED && t->relaxed && conn->gather != NULL &&
+        transaction_split_send(call) == CALL_AGAIN)
+        return CALL_AGAIN;
     if (t->state == TRANSACTION_CHECKED &&
         (database_is_linearizable(conn) ? submit(call) : submit_update(call)) == CALL_AGAIN)
         return CALL_AGAIN;

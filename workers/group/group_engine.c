@@ -119,7 +119,8 @@ static struct group_leader engine_probe_leader(void *arg, struct group_id group)
     return group_set_probe_leader(((struct worker *)arg)->groups->set, group);
 }
 
-/* A short script across shards is suspended too, while it waits for rows. It is not what SCRIPT KILL means. */
+/* A short script across shards is suspended too, while it waits for rows, and so may be one of the available database.
+ * They are not what SCRIPT KILL means. */
 static bool engine_control_script(void *arg, uint32_t database, enum engine_script_action action,
                                   struct buf *function)
 {
@@ -127,8 +128,8 @@ static bool engine_control_script(void *arg, uint32_t database, enum engine_scri
 
     for (const struct pooled_runner *p = ((struct worker *)arg)->groups->runners; p != NULL;
          p = p->next) {
-        if (p->database != database ||
-            (p->group.number >= GROUP_NUMBERS && !script_runner_is_long(p->runner)))
+        if (p->database != database || ((p->group.number >= GROUP_NUMBERS || p->update != NULL) &&
+                                        !script_runner_is_long(p->runner)))
             continue;
         if (action == ENGINE_SHOW_FUNCTION && script_runner_describe_function(p->runner, function))
             return true;

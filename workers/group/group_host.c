@@ -9,8 +9,11 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/large/large.h"
+#include "core/linearizable/data/data_txn.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_name.h"
+#include "core/update/update.h"
 #include "ipc/recover_request.h"
 #include "store/group/group_store.h"
 #include "store/lmdb/read_pool.h"
@@ -31,6 +34,9 @@
 /* The scripts of shards run so long at a time, or so many times as long as the rest of the iteration took. */
 #define SLICE_US     250
 #define SLICE_FACTOR 4
+
+/* The busy script runners of the available database. Long scripts take at most 8 (core/large), so that short ones find one. */
+#define UPDATE_RUNNERS 12
 
 /* A read that finds the read pool full is repeated after this time. */
 #define FULL_POOL_US 5000
@@ -216,7 +222,7 @@ static struct pooled_runner *take_runner(struct group_host *h, struct group_id g
     while (p != NULL && !script_runner_is_idle(p->runner))
         p = p->next;
     if (p == NULL) {
-        if ((p = malloc(sizeof *p)) == NULL ||
+        if ((p = calloc(1, sizeof *p)) == NULL ||
             (p->runner = script_runner_new(&h->w->engine, h->script_fd)) == NULL) {
             free(p);
             return NULL;
@@ -240,6 +246,35 @@ static int start_script(void *context, struct group_id group, const struct data_
     }
     p->database = keyspace->database;
     return script_runner_start(p->runner, keyspace, effects, request, flags, reply);
+}
+
+/* An available database 0 has no group, so its number is free to mark these runners. */
+static uint32_t count_update_runners(const struct group_host *h)
+{
+    uint32_t busy = 0;
+
+    for (const struct pooled_runner *p = h->runners; p != NULL; p = p->next)
+        busy += p->group.number == group_of(0).number && !script_runner_is_idle(p->runner);
+    return busy;
+}
+
+bool group_host_run_script(void *worker, struct update_script *script)
+{
+    struct group_host *h = ((struct worker *)worker)->groups;
+
+    if (count_update_runners(h) >= UPDATE_RUNNERS)
+        return false;
+    struct pooled_runner *p = take_runner(h, group_of(0));
+
+    if (p == NULL) {
+        data_txn_fail(script->txn, -ERR_NOMEM);
+        return true;
+    }
+    p->database = 0;
+    p->update = script;
+    script_runner_run_update(p->runner, script);
+    p->update = NULL;
+    return true;
 }
 
 static int resume_script(void *context, struct group_id group, bool cancel)
@@ -421,8 +456,15 @@ static void on_script(void *arg, uint32_t events)
     (void)events;
     if (eventfd_read(h->script_fd, &count) != 0)
         return;
-    for (const struct pooled_runner *p = h->runners; p != NULL; p = p->next)
-        group_dispatch_wake(h->set, p->group);
+    for (const struct pooled_runner *p = h->runners; p != NULL; p = p->next) {
+        if (p->update == NULL) {
+            group_dispatch_wake(h->set, p->group);
+            continue;
+        }
+        struct position pos = position_of(p->update->key);
+
+        large_wake(coord_large(h->w->coord), &pos);
+    }
 }
 
 /* The timer only ends the sleep. */

@@ -42,4 +42,7 @@ bool group_host_leads(const struct worker *w);
  * it still leads other voters. */
 bool group_host_drained(const struct worker *w);
 
+/* For coord_host.run_script: the available database shares the groups' pool of script runners. */
+bool group_host_run_script(void *worker, struct update_script *script);
+
 #endif

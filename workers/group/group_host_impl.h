@@ -14,6 +14,7 @@ struct pooled_runner {
     struct script_runner *runner;
     struct group_id group; /* that uses it, or has used it last */
     uint32_t database;     /* of that request; a request across shards has no real group */
+    const struct update_script *update; /* that it runs for the available database, or NULL */
 };
 
 struct group_host {

@@ -1,6 +1,7 @@
 /* EVAL, EVALSHA, FCALL and SCRIPT at the leader, and the commands that their scripts call. */
 #include "workers/script/script_runner.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/fiber.h"
@@ -11,10 +12,12 @@
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/group/group_set.h"
+#include "core/update/update.h"
 #include "workers/acl/acl.h"
 #include "workers/client/call.h"
 #include "workers/script/script_predict.h"
 #include "workers/script/script_shebang.h"
+#include "workers/script/script_update.h"
 #include "workers/script/script_vm.h"
 
 #include <ctype.h>
@@ -69,6 +72,8 @@ struct script_runner {
     const char *command, *function; /* `function` is NULL unless FCALL has found it */
     struct script_shebang shebang;
     bool awaits_text;
+    const struct update_script *update; /* in the available database; else NULL */
+    char failure[SCRIPT_UPDATE_FAILURE];
 };
 
 /* Time. */
@@ -83,7 +88,10 @@ uint64_t script_runner_execution_ns(void)
 /* In a script's command this runs on the interpreter's stack, which is then suspended with the request's. */
 static void leave_stack(struct script_runner *r)
 {
-    fiber_pause(r->stack);
+    if (r->update != NULL)
+        update_script_yield(r->update, r->awaits_text || script_vm_is_away(r->vm));
+    else
+        fiber_pause(r->stack);
     r->slice_started_us = clock_mono_us();
 }
 
@@ -128,7 +136,9 @@ static bool must_pause(void *arg)
 
 static void enforce_timeout(struct script_runner *r)
 {
-    if (r->used_us > r->engine->conf.script_timeout_ms * UINT64_C(1000))
+    /* A long script leaves its batch early, or each smaller batch would run it up to the limit. */
+    if (r->used_us > r->engine->conf.script_timeout_ms * UINT64_C(1000) ||
+        (r->update != NULL && r->update->in_batch && r->used_us >= LONG_US))
         data_script_fail(r->txn, -ERR_TIMEOUT, SCRIPT_TOO_LONG);
 }
 
@@ -312,6 +322,8 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     for (uint32_t i = 0; i < argc; i++)
         bytes += argv[i].len;
     if (!data_admit(r->txn, bytes) && !is_probing(r))
+        return;
+    if (r->update != NULL && !script_update_admit(r->update, c, argc, argv, r->failure))
         return;
     const char *error = refusal(r, c, argc, argv);
 
@@ -752,6 +764,26 @@ int script_runner_start(struct script_runner *r, const struct data_keyspace *key
     return script_runner_resume(r, false);
 }
 
+void script_runner_run_update(struct script_runner *r, struct update_script *script)
+{
+    struct slice command = script->command;
+    struct buf argv = {0};
+    uint32_t argc;
+
+    ASSERT(script_runner_is_idle(r));
+    r->update = script;
+    r->keyspace = script->txn->keyspace;
+    r->flags = GROUP_WRITE;
+    r->used_us = 0;
+    r->slice_started_us = clock_mono_us();
+    if (!take_user(r, script->rules) || data_request_take_command(&command, &argv, &argc) != 0 ||
+        !run_command(r, script->txn, argc, (const void *)buf_head(&argv), script->reply))
+        data_txn_fail(script->txn, -ERR_FORMAT);
+    script->used_us = clock_mono_us() - r->slice_started_us;
+    r->update = NULL;
+    buf_free(&argv);
+}
+
 int script_runner_resume(struct script_runner *r, bool cancel)
 {
     r->cancelled = cancel;
@@ -791,7 +823,7 @@ size_t script_runner_bytes(const struct script_runner *r)
 
 bool script_runner_is_idle(const struct script_runner *r)
 {
-    return !r->suspended && !script_vm_is_away(r->vm);
+    return !r->suspended && r->update == NULL && !script_vm_is_away(r->vm);
 }
 
 int script_runner_pause(struct script_runner *r)

@@ -12,6 +12,7 @@
 #include "workers/client/engine.h"
 
 struct script_runner;
+struct update_script;
 
 /* The engine is borrowed, for its settings. So is wake_fd, an eventfd that the runner's thread writes when
  * script_runner_due_ms() may have become 0. NULL without memory or a thread. */
@@ -44,6 +45,9 @@ int script_runner_resume(struct script_runner *r, bool cancel);
 int script_runner_pause(struct script_runner *r);
 int script_runner_suspend(struct script_runner *r);
 uint64_t script_runner_due_ms(const struct script_runner *r);
+
+/* Run a script of the available database (core/update/update.h) to its end, on the caller's stack. The runner must be idle. */
+void script_runner_run_update(struct script_runner *r, struct update_script *script);
 
 /* The callback `execution_ns`, for requests with or without a runner. */
 uint64_t script_runner_execution_ns(void);

@@ -443,7 +443,7 @@ static void run_batched(struct data_txn *txn, struct slice request, bool may_wri
     if (head.data[0] == DATA_REQUEST_COMMAND)
         run_command(txn, &request, may_write, reply, txn->extension);
     else if (head.data[0] == DATA_REQUEST_EXEC)
-        run_exec(txn, &request, may_write, reply, NULL, failure, &unused);
+        run_exec(txn, &request, may_write, reply, txn->extension, failure, &unused);
     else
         data_txn_fail(txn, -ERR_FORMAT);
     if (request.len > 0)

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/protocol.h"
+#include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>
@@ -213,7 +214,7 @@ static const struct scene *find_scene(const char *name)
 
 bool sim_has_mergeable_scene(const char *name)
 {
-    return find_scene(name) != NULL;
+    return find_scene(name) != NULL || strcmp(name, RELAXED_SCENE) == 0;
 }
 
 static void set_up(struct sim *s, const struct scene *scene)

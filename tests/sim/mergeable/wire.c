@@ -9,6 +9,7 @@
 #include "core/object/mergeable_resolve.h"
 #include "core/object/object_mergeable.h"
 #include "core/protocol.h"
+#include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 
 static enum mergeable_type draw_type(struct sim *s)
@@ -139,7 +140,7 @@ static void encode_command(const struct model_command *c, struct slice key, stru
     spell(c, key, text);
     for (char *word = strtok_r(text, " ", &rest); word != NULL; word = strtok_r(NULL, " ", &rest))
         argv[argc++] = slice_str(word);
-    ASSERT(data_request_add_command(bytes, argc, argv) == 0);
+    relaxed_add_command(bytes, argc, argv);
 }
 
 /* SET, DEL and EXPIRE are sent as for any key, unless they are part of a transaction. */

@@ -109,7 +109,9 @@ static void unknown_and_malformed_commands_get_the_errors_of_redis(void **state)
     EXPECT("select 1", "-ERR DB index is out of range\r\n");
     EXPECT("select x", "-ERR value is not an integer or out of range\r\n");
     EXPECT("set k v nx", "-ERR SET with NX or XX is not supported: in database 0 it could succeed "
-                         "on both sides of a network partition; " NO_DATABASE_1);
+                         "on both sides of a network partition; database 1 would offer it, but "
+                         "this cluster was bootstrapped with databases = 1. Or set relaxed = yes, "
+                         "which is unsafe for locks\r\n");
     EXPECT("hello 4", "-NOPROTO unsupported protocol version\r\n");
     EXPECT("*-10", "");
     EXPECT("*3000000000", "-ERR Protocol error: invalid multibulk length\r\nclosed");
