@@ -6,5 +6,7 @@ test-apps:
 	@$(MAKE) --no-print-directory -j2 programs
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/run.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/run.py --shards 4
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/run.py --relaxed
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/partition.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/failover.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/sentinel.py
