@@ -179,6 +179,12 @@
 #define PROTOCOL_COMMIT_LOG 9
 /* The first version in which the setting `relaxed` applies, and an update can carry a script. */
 #define PROTOCOL_RELAXED 9
+/* The first version in which a fallback copies a paged collection, or marks it as too large. */
+#define PROTOCOL_FALLBACK_PAGES 9
+/* The first version in which a pull from another data centre gets edits in place of pages. */
+#define PROTOCOL_TREE_DIFFS 9
+/* The first version that pages a collection from 3 KiB on. */
+#define PROTOCOL_EARLY_PAGING 9
 
 struct protocol_range {
     uint8_t oldest, newest;
