@@ -530,7 +530,8 @@ void coord_take_read(struct coord *c, const struct asker *from, const struct msg
     struct get_event event = {.kind = GET_ON_DIGEST, .target = target, .digest = m->digest};
 
     r->u.get.behind |= m->status == -LARGE_LACKS_WRITE;
-    if (m->status != 0 && m->status != -LARGE_LACKS_WRITE) {
+    r->u.get.marked |= m->status == -LARGE_LACKS_PAGES;
+    if (m->status != 0 && m->status != -LARGE_LACKS_WRITE && m->status != -LARGE_LACKS_PAGES) {
         /* A replica that knows that it lacks something is repaired like one that is damaged. */
         bool lacks = m->status == ERR_CORRUPT || m->status == ERR_NOTWHOLE;
 

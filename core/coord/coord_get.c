@@ -8,6 +8,7 @@
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
+#include "core/coord/coord_receipt.h"
 #include "core/coord/coord_rmw.h"
 #include "core/large/large.h"
 #include "core/object/object_summary.h"
@@ -30,7 +31,7 @@ static void keep_shown(struct coord *c, struct request *r, struct slice object)
 }
 
 static void start(struct coord *c, struct request *r, const struct get_setup *setup,
-                  const struct place *p, int local)
+                  const struct place *p, int local, bool marked)
 {
     uint64_t digest = 0;
     bool durable = c->last_lsn <= c->acks.done, readable = local == 0 || local == -ERR_NOTFOUND;
@@ -47,6 +48,7 @@ static void start(struct coord *c, struct request *r, const struct get_setup *se
     r->deadline_us = setup->deadline_us;
     get_init(&r->u.get, setup, readable, digest, durable);
     r->u.get.live.responsive = ~setup->suspects;
+    r->u.get.marked = marked;
     r->u.get.behind = large_is_behind(c->large, &p->pos);
     /* The summary is the reply, unless another replica's object is merged in. */
     if (local == 0 && r->wants_summary && object_is_summary(c->mine.encoded))
@@ -121,7 +123,9 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     struct request *r;
     bool primary = place->self < place->n;
     int rc = load_own(c, place, get, &object);
+    int marked = rc == -ERR_NOTFOUND && !primary ? coord_receipt_is_marked(c, place) : 0;
 
+    rc = marked < 0 ? marked : rc;
     if (rc == -ERR_COLD)
         return coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_GET, .get = *get},
                                 deadline_us);
@@ -182,7 +186,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     setup.hedge_us = 1000ull * c->conf.hedge_min_ms;
     if (c->latency.p99_us > setup.hedge_us)
         setup.hedge_us = c->latency.p99_us;
-    start(c, r, &setup, place, rc);
+    start(c, r, &setup, place, rc, marked == 1);
     return 0;
 }
 
@@ -306,7 +310,10 @@ static void tell(struct coord *c, struct request *r, const struct get_action *a)
 {
     struct coord_reply reply = {.need = a->need, .got = a->got};
 
-    if (a->ok && r->context.len > 0 && r->old.len == 0) {
+    if (a->ok && r->u.get.marked && r->u.get.whole == 0 && !get_heard_primary(&r->u.get)) {
+        reply = (struct coord_reply){.status = -ERR_NOPRIMARIES, .need = 1};
+        coord_count(c, COORD_NOQUORUM, 1);
+    } else if (a->ok && r->context.len > 0 && r->old.len == 0) {
         buf_clear(c->scratch_b);
         reply.object = hold_bytes(&c->holds, &r->context, c->scratch_b);
         reply.status = reply.object.len > 0 ? 0 : -ERR_NOMEM;
@@ -452,7 +459,7 @@ static int take_in(struct coord *c, struct request *r, uint8_t target, struct sl
         return take_aside(c, r, key, object, out);
     rc = coord_merge_in(c, r->partition, &r->pos, &key, object, true, out);
     if (rc == LARGE_LACKS_PAGES &&
-        (r->u.get.setup.blocking || ring_keeps(c->index, r->partition, c->view->self)))
+        (r->u.get.setup.blocking || large_should_pull(c->large, &r->pos, &c->theirs)))
         rc = large_pull(c->large, &r->pos, &c->theirs, r->member[target], LARGE_CLIENT_PATIENCE_US);
     if (wait_is_for_job(rc) && c->cold.impatient && r->u.get.setup.sloppy &&
         !r->u.get.setup.blocking)

@@ -5,6 +5,8 @@
 #include "base/err.h"
 #include "core/coord/coord_event.h"
 #include "core/coord/coord_remote.h"
+#include "core/large/large.h"
+#include "core/object/object_patch.h"
 
 /* Where a receipt is stored. */
 struct row {
@@ -113,6 +115,37 @@ int coord_receipt_keep(struct coord *c, uint32_t partition, const struct positio
             return rc == -ERR_DISKFULL ? 0 : rc;
     }
     return cold ? -ERR_COLD : 0;
+}
+
+/* ---- Markers of large collections. */
+
+static bool uses_markers(const struct coord *c, const struct place *place)
+{
+    return place->self >= place->n && c->protocol >= PROTOCOL_FALLBACK_PAGES &&
+           c->host.page_get != NULL;
+}
+
+int coord_receipt_mark(struct coord *c, const struct place *place)
+{
+    struct sibling s;
+
+    if (!uses_markers(c, place) || !object_winner(&c->theirs, c->wall_ms, &s, NULL) ||
+        COORD_BUG(FALLBACK_SAYS_EMPTY))
+        return 0;
+    c->forgotten[0] = (struct request_id){
+        .id = RECEIPT_MARKER_ID, .dot = c->theirs.first.dot, .time = c->theirs.first.time};
+    c->forgotten_count = 1;
+    return coord_receipt_keep(c, place->partition, &place->pos, false);
+}
+
+int coord_receipt_is_marked(struct coord *c, const struct place *place)
+{
+    struct row row;
+    int rc = uses_markers(c, place)
+                 ? load(c, place->partition, &place->pos, RECEIPT_MARKER_ID, &row)
+                 : -ERR_NOTFOUND;
+
+    return rc == -ERR_NOTFOUND ? 0 : rc == 0 ? 1 : rc;
 }
 
 /* ---- Siblings that are void. */

@@ -36,4 +36,10 @@ int coord_receipt_arrives(struct coord *c, uint32_t partition);
 int coord_receipt_send(struct coord *c, const struct asker *to, const struct place *place,
                        uint64_t id);
 
+/* If this vnode is a fallback, keep a marker (object_patch.h) for c->theirs. Errors as of coord_receipt_keep(). */
+int coord_receipt_mark(struct coord *c, const struct place *place);
+
+/* Returns 1 if this vnode is a fallback with a marker for the key, 0, or an error of the store. */
+int coord_receipt_is_marked(struct coord *c, const struct place *place);
+
 #endif

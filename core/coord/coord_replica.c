@@ -280,15 +280,17 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         return -ERR_NOTWHOLE;
     rc = merge_in(c, place.partition, &place.pos, NULL, m->object, (m->flags & MAY_BE_DEAD) != 0,
                   asker->relay ? NULL : asker, &merged);
-    /* A fallback does not copy a large collection for the sake of one write. A blocking read repair needs the copy. */
+    /* A blocking read repair needs the copy at any size. */
     if (rc == LARGE_LACKS_PAGES &&
-        (m->repair != 0 || ring_keeps(c->index, place.partition, c->view->self)))
+        (m->repair != 0 || large_should_pull(c->large, &place.pos, &c->theirs)))
         rc = large_pull_for_merge(c->large, &place.pos, &c->theirs, asker->member, m->flags);
     if (wait_is_for_job(rc) && c->cold.impatient && !(m->flags & MAY_BE_DEAD) && place.rule->sloppy)
         rc = LARGE_LACKS_PAGES;
     if (rc == LARGE_LACKS_PAGES && !(m->flags & MAY_BE_DEAD) && place.rule->sloppy &&
         place.self < place.n)
         return large_note_refusal(c->large, &place.pos, &c->mine, &c->theirs);
+    if (rc == LARGE_LACKS_PAGES)
+        return (rc = coord_receipt_mark(c, &place)) != 0 ? rc : LARGE_LACKS_PAGES;
     if (rc == -ERR_BUSY && m->flags & MERGE_HANDOFF && object_is_patch(&c->theirs))
         return LARGE_LACKS_PAGES; /* of the key that it patches */
     if (rc == 0 && asker->relay) {
@@ -371,8 +373,13 @@ static int read_own(struct coord *c, const struct asker *asker, const struct msg
                                  : coord_cold_load(c, place.partition, &place.pos, m->key, &object);
     if (rc == -ERR_NOTFOUND && coord_is_outsider(c, &place, m->epoch))
         return -ERR_STALE;
-    if (rc == -ERR_NOTFOUND)
-        return standing == STANDING_MISSING && place.self < place.n ? -ERR_NOTWHOLE : 0;
+    if (rc == -ERR_NOTFOUND && standing == STANDING_MISSING && place.self < place.n)
+        return -ERR_NOTWHOLE;
+    if (rc == -ERR_NOTFOUND) {
+        if ((rc = coord_receipt_is_marked(c, &place)) == 1)
+            out->status = -LARGE_LACKS_PAGES;
+        return rc < 0 ? rc : 0;
+    }
     if (rc == 0)
         rc = object_summary_open_either(&c->mine, object);
     if (rc == -ERR_CORRUPT)

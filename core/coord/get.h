@@ -76,6 +76,7 @@ struct get {
     bool answered;        /* GET_DO_REPLY was given */
     bool closed;
     bool behind;       /* a primary is; the driver sets it before an event */
+    bool marked;       /* likewise; a fallback knows of the key, but lacks its pages */
     uint32_t deferred; /* likewise; bit i: its object has come, and waits at the coordinator */
     uint8_t state[LIMIT_WALK];   /* enum get_target_state */
     uint32_t late;               /* bit i: silent for replica_us; somebody else has been asked */

@@ -114,6 +114,9 @@ bool large_covers(const struct object *o, struct slice dots);
 int large_pull(struct large *l, const struct position *pos, const struct object *offered,
                uint16_t member, uint64_t patience_us);
 
+/* Should this vnode pull the object for a client's request? A fallback copies only what one inline object could hold. */
+bool large_should_pull(struct large *l, const struct position *pos, const struct object *offered);
+
 #define LARGE_CLIENT_PATIENCE_US     250000u
 #define LARGE_BACKGROUND_PATIENCE_US 1000000u
 #define LARGE_SHIPPING_PATIENCE_US   8000000u /* the sender waits a little longer */

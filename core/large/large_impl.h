@@ -85,10 +85,11 @@ struct large_key {
     uint64_t behind_check_us;
 
     struct large_pull *pull;
-    uint64_t pull_failed_us;  /* when no source had what was wanted */
-    uint64_t yields_until_us; /* a local primary is copying the key from another data centre */
-    uint8_t timeouts;         /* of its fetches; each doubles the time of the next ones */
-    uint64_t repair_us;       /* when to repair the own trees; 0: they are not damaged */
+    uint64_t pull_failed_us;     /* when no source had what was wanted */
+    uint64_t yields_until_us;    /* a local primary is copying the key from another data centre */
+    uint64_t too_large_until_us; /* for this fallback, as a pull has found */
+    uint8_t timeouts;            /* of its fetches; each doubles the time of the next ones */
+    uint64_t repair_us;          /* when to repair the own trees; 0: they are not damaged */
 };
 
 struct large_scrub {

@@ -31,6 +31,8 @@
 #define LONG_US       10000000u
 #define LONG_BYTES    (16u << 20)
 #define REPAIR_US     10000000u
+#define TOO_LARGE_US  60000000u
+#define ENTRY_BYTES   32 /* at most, that a member takes in a leaf beyond its inline size */
 
 enum pull_state {
     PULL_CHOOSING,
@@ -47,6 +49,7 @@ struct large_pull {
     enum pull_state state;
     struct large_pull *suspended; /* goes on when this one has ended */
     bool repairs, urgent;
+    bool bounded;      /* it ends if the collection is too large for a fallback */
     bool remote;       /* the last source is in another data centre */
     bool has_trees;    /* this replica has some version of the pages */
     uint8_t offerer;   /* among the sources, counted from 1; 0: none */
@@ -60,6 +63,7 @@ struct large_pull {
     uint64_t pin, request, sent_us, deadline_us;
     uint64_t paused_until_us; /* for its bandwidth limits */
     size_t page_bytes;        /* a moving average */
+    uint64_t member_bytes;    /* in the fetched leaves */
     struct buf object;
     struct large_page *unvisited;
     struct buf missing; /* ids */
@@ -144,7 +148,7 @@ static void leave_source(struct large_key *k)
     buf_clear(&p->missing);
     buf_clear(&p->bases);
     buf_clear(&p->arrived);
-    p->paused_until_us = 0;
+    p->paused_until_us = p->member_bytes = 0;
     p->state = PULL_CHOOSING;
 }
 
@@ -256,6 +260,25 @@ enum large_outlook large_pull_outlook(const struct large *l, const struct positi
     return k != NULL && large_pull_has_failed(k) ? LARGE_HAS_FAILED : LARGE_ENDS_SOON;
 }
 
+bool large_should_pull(struct large *l, const struct position *pos, const struct object *offered)
+{
+    const struct large_key *k = large_find(l, pos);
+    struct page_store store = large_store(l, pos);
+    struct mergeable s;
+
+    if (ring_keeps(l->env.index, large_partition(l, pos), l->env.view->self))
+        return true;
+    if (l->env.protocol < PROTOCOL_FALLBACK_PAGES || COORD_BUG(FALLBACK_NEVER_PULLS) ||
+        (k != NULL && l->now_us < k->too_large_until_us))
+        return false;
+    size_t most =
+        page_scaled(&store, page_scaled(&store, page_scaled(&store, LIMIT_MERGEABLE_CELLS)));
+    bool fits = object_mergeable_load(offered, l->wall_ms, &s) == 0 && s.size <= most;
+
+    mergeable_free(&s);
+    return fits;
+}
+
 int large_pull(struct large *l, const struct position *pos, const struct object *offered,
                uint16_t member, uint64_t patience_us)
 {
@@ -272,6 +295,9 @@ int large_pull(struct large *l, const struct position *pos, const struct object 
             !begin(k, member, patience_us == LARGE_CLIENT_PATIENCE_US))
             return LARGE_LACKS_PAGES;
         large_list_dots(offered, &k->pull->wanted);
+        k->pull->bounded = patience_us != 0 &&
+                           !ring_keeps(l->env.index, k->partition, l->env.view->self) &&
+                           large_should_pull(l, pos, offered);
     }
     if (l->now_us >= k->pull->began_us + patience_us)
         return LARGE_LACKS_PAGES;
@@ -397,11 +423,24 @@ static int walk(struct large_key *k)
     return rc != 0 ? rc : large_visit_pages(&p->unvisited, visit, k);
 }
 
+/* A state does not record its bytes, so only the pull can find that they are too many. */
+static int end_as_too_large(struct large_key *k)
+{
+    k->too_large_until_us = k->l->now_us + TOO_LARGE_US;
+    large_renew(k, k->pull->pin, 0);
+    leave_source(k);
+    large_pull_end(k);
+    return 0;
+}
+
 static int walk_or_fetch(struct large_key *k)
 {
     struct large_pull *p = k->pull;
     size_t batch_bytes = (size_t)BATCH_PAGES * PAGE_ID_BYTES;
 
+    if (p->bounded && p->member_bytes > LIMIT_MERGEABLE &&
+        (p->unvisited != NULL || buf_len(&p->missing) > 0))
+        return end_as_too_large(k);
     if (p->unvisited != NULL && buf_len(&p->missing) < batch_bytes)
         return walk(k);
     /* Also after the last page, or many small keys would escape the limits. */
@@ -432,6 +471,9 @@ static int store_diff(struct large_key *k, struct page_id id, struct slice base,
         return add_missing(k->pull, id, slice_str(""));
     rc = rc != 0 ? rc : k->store.put(&k->store, &id, page->bytes);
     rc = rc != 0 ? rc : add_children(k->pull, page);
+    if (rc == 0 && page_kind(&id) == PAGE_MEMBERS && page_level(&id) == 0)
+        k->pull->member_bytes +=
+            page->bytes.len - min_u64(page->bytes.len, (uint64_t)page->len * ENTRY_BYTES);
     page_release(page);
     large_count(k->l, LARGE_PAGE_FETCHED, rc == 0);
     return rc;
@@ -729,6 +771,7 @@ int large_pull_step(struct large_key *k)
     }
     large_wake_at(k, k->repair_us);
     large_wake_at(k, k->yields_until_us);
+    large_wake_at(k, k->too_large_until_us);
     if (large_pull_has_failed(k))
         large_wake_at(k, k->pull_failed_us + REMEMBERED_US);
     if (k->pull == NULL)

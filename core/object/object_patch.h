@@ -10,6 +10,10 @@
 
 #include "core/object/receipt.h"
 
+/* A fallback that lacks the pages of a collection keeps a *marker*, so that it never reports the key as absent. The
+ * marker is a receipt with this ID. */
+#define RECEIPT_MARKER_ID UINT64_C(0xfe72656b72616dfe)
+
 /* Append the patch for a sibling whose state is paged. It may fail with MERGEABLE_HAS_NO_PATCH. */
 int object_patch_encode(struct slice key, const struct sibling *sibling, struct buf *out);
 

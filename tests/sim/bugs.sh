@@ -155,6 +155,8 @@ PATCH_OMITS_REMOVED_TREE 6 --scene removed-tree : has .*, and its history gives
 PULL_NOT_AWAITED 6 --scene removed-tree : failed with NOQUORUM
 QUERY_BEHIND 40 : runs the query of request .* on an older version
 READ_AWAITS_ITSELF 6 --scene lagging-reader : acks.head != c->acks.tail
+FALLBACK_NEVER_PULLS 6 --scene fallbacks-hold : of the scene failed with NOPRIMARIES
+FALLBACK_SAYS_EMPTY 6 --scene fallbacks-refuse : the fallbacks answer for a collection that they lack
 LATE_PATCH_IS_DEAD 6 --scene late-patch : the scene has lost an acknowledged member
 STALE_IGNORES_PATCH 6 --scene stale-primaries : the scene has lost an acknowledged member
 DEL_TAKES_PATCH_VECTOR 6 --scene deleted-patch : has .*, and its history gives

@@ -2,7 +2,8 @@
 """Paged collections of database 0 under kills, fallbacks, a lost disk and ring changes."""
 from lib import Cluster, alive, case, equal, eventually, finish
 from lib_failover import counter
-from lib_paged import OPTIONS, PAGED, await_agreement, await_in_sync, await_replies, fill, primaries, run, wipe, written
+from lib_paged import (OPTIONS, PAGED, await_agreement, await_in_sync, await_replies, fill, member, primaries, run,
+                       wipe, written)
 from lib_repair import change, repair
 
 NODES = (1, 2, 3, 4)
@@ -35,6 +36,7 @@ def writes_to_one_primary_and_one_fallback_survive_the_loss_of_that_primary() ->
     with cluster.redis(1) as r:
         fill(r, "HSET", "lonely")
         r("HSET", "lonely", "gone", 1, "n", 10)
+        r("HSET", "lonely", *(word for i in range(PAGED) for word in (member(i), "v" * 8000)))  # fits no fallback
         await_agreement(r, "lonely")
         survivor, *others = primaries(r, "lonely")
     for k in others:

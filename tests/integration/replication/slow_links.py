@@ -70,7 +70,9 @@ def large_values_cross_about_once_in_both_directions() -> None:
 @case
 def a_large_patch_is_delivered() -> None:
     r, key, value = nodes[1].connect(), keys_of(1, 3, 4)[-1], dice.randbytes(600_000)
-    fill(r, "HSET", key)
+    for device in ("xa", "xb"):
+        limit(net.hub, device, "1gbit")
+    fill(r, "HSET", key, 66_000)  # too many for a fallback
     await_agreement(r, key)
     cut()
     r("HSET", key, "large", value)

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/pages.h"
 
 /* Nodes that can have served a request all the time: they and everything between them were well, and
  * whoever is not among them was known to be down. 0 if that cannot be said. */
@@ -110,6 +111,9 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
     }
     /* A fallback does not answer for the only replica of a key while that is out of sync. */
     bool needs_primary = reads_first(s, r) || (key->n == 1 && reply->status == -ERR_NOTWHOLE);
+
+    /* Fallbacks refuse to read a collection whose pages they lack. */
+    needs_primary |= (reply->status == -ERR_NOPRIMARIES && pages_last_put_us(s, r->key) != 0);
     bool had_quorum = primaries >= r->pw && (primaries > 0 || !needs_primary) &&
                       (key->strict ? primaries : all) >= need && well != 0;
 

@@ -13,7 +13,7 @@ void check_receipt(struct sim *s, struct slice object)
     uint64_t id;
 
     ASSERT(object_open(&opened, object) == 0 && receipt_parse_key(opened.key, &pos, &id));
-    if (object_is_patch(&opened))
+    if (object_is_patch(&opened) || id == RECEIPT_MARKER_ID)
         return;
     ASSERT(id - 1 < s->write_count);
     const struct write *w = &s->write[id - 1];

@@ -300,6 +300,8 @@ bool history_has_patch(struct sim *s, unsigned node, const struct write *w)
         if (b == NULL || row < s->keys)
             continue;
         ASSERT(object_open(&patch, slice_of(b->bytes, b->len)) == 0);
+        if (!object_is_patch(&patch)) /* a marker */
+            continue;
         ASSERT(object_patch_open(&patch, &content) == 0);
         if (!slice_equal(content.key, s->key[w->key].slice))
             continue;

@@ -188,19 +188,53 @@ static void play_two_primaries(struct sim *s)
     expect_member(s, SECOND, 1, LAST_MEMBER);
 }
 
+/* With these leaves the hash fits a fallback. One gets it with a write, and the other from that one. */
+static void play_fallbacks_hold(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK + s->options.seed % 2));
+    run_command(s, FIRST, MODEL_INCREMENT, LAST_MEMBER);
+    run_only(s, 0);
+    run_only(s, ALL_NODES & ~PRIMARIES);
+    expect_member(s, FALLBACK, 2, 0);
+    set_members(s, LAST_FALLBACK, FILLED, LAST_MEMBER);
+    run_only(s, ALL_NODES);
+    pass_time(s, LONG_US);
+    expect_member(s, FIRST, 3, FILLED);
+    pages_check_final(s);
+}
+
+/* The hash is too large for a fallback. One of them knows of it, also after a restart. */
+static void play_fallbacks_refuse(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK + s->options.seed % 2));
+    run_command(s, FIRST, MODEL_INCREMENT, LAST_MEMBER);
+    run_only(s, 0);
+    run_only(s, ALL_NODES & ~PRIMARIES);
+    for (unsigned place = FALLBACK; place < NODES; place++) {
+        client_check_one(s, KEY, node_of(s, place), 2);
+        client_check_wait(s);
+        if (s->request[s->request_count - 1]->status != -ERR_NOPRIMARIES)
+            sim_fail(s, "the fallbacks answer for a collection that they lack");
+    }
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    expect_member(s, FALLBACK, 2, LAST_MEMBER);
+}
+
 static const struct scene {
     const char *name;
     void (*play)(struct sim *s);
     uint8_t n;
     bool blocking_repair;
-    uint64_t hint_age_ms;
+    uint32_t hint_age_ms, leaf_bytes;
 } scenes[] = {
-    {"lagging-reader", play_lagging_reader, 3, true, 60000},
-    {"late-patch", play_late_patch, 3, false, 4000},
-    {"stale-primaries", play_stale_primaries, 3, false, 4000},
-    {"deleted-patch", play_deleted_patch, 3, false, 60000},
-    {"removed-tree", play_removed_tree, 3, false, 60000},
-    {"two-primaries", play_two_primaries, 2, false, 60000},
+    {"lagging-reader", play_lagging_reader, 3, true, 60000, 48},
+    {"late-patch", play_late_patch, 3, false, 4000, 48},
+    {"stale-primaries", play_stale_primaries, 3, false, 4000, 48},
+    {"deleted-patch", play_deleted_patch, 3, false, 60000, 48},
+    {"removed-tree", play_removed_tree, 3, false, 60000, 48},
+    {"two-primaries", play_two_primaries, 2, false, 60000, 48},
+    {"fallbacks-hold", play_fallbacks_hold, 3, false, 60000, 96},
+    {"fallbacks-refuse", play_fallbacks_refuse, 3, false, 60000, 48},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 
@@ -244,7 +278,7 @@ static void set_up(struct sim *s, const struct scene *scene)
                                   .patience_ms = 100,
                                   .hedge_min_ms = 10,
                                   .sibling_limit = LIMIT_SIBLINGS,
-                                  .leaf_bytes = 48,
+                                  .leaf_bytes = scene->leaf_bytes,
                                   .late_after_ms = horizon_late_after(s->hint_age_ms),
                                   .rule_count = 1,
                                   .rules = s->rule};
