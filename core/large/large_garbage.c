@@ -95,6 +95,8 @@ int large_reaches(const struct large_key *k, struct slice roots, const struct pa
     int result = 0;
 
     for (size_t at = 0; at < roots.len; at += PAGE_ID_BYTES) {
+        if (large_has_root(slice_of(roots.data, at), root_at(roots, at)))
+            continue; /* several pins often have one tree */
         int rc = page_tree_contains(&k->store, root_at(roots, at), id, last_key);
 
         if (rc != 0 && rc != -ERR_CORRUPT)

@@ -7,6 +7,7 @@
  *   large_pull.c     fetches missing pages
  *   large_window.c   sizes those requests
  *   large_source.c   serves them
+ *   large_diff.c     sends edits in place of pages to another data centre
  *   large_garbage.c  deletes the pages that nothing reaches, and scrubs
  *   large_patch.c    takes the writes that replicas without the pages have kept */
 #ifndef CLOCKWISE_CORE_LARGE_LARGE_IMPL_H
@@ -249,6 +250,30 @@ bool large_pull_has_failed(const struct large_key *k);
 void large_pull_end(struct large_key *k);
 /* Is much of the key coming from another data centre? */
 bool large_pull_is_importing(const struct large_key *k);
+
+/* large_diff.c */
+
+/* The part of an answer that has not been applied. */
+struct large_diff {
+    struct slice edits, rest; /* of the current tree; the other trees */
+    enum page_kind kind;
+};
+
+bool large_diff_is_used(const struct large *l, uint16_t member);
+
+/* A transfer with this member has ended. End its pin, or keep that as a base. */
+void large_diff_end_pin(struct large_key *k, uint64_t id, uint16_t member, bool is_source);
+
+/* The trees of `old` change. If the key has been idle, other data centres have them, so they become a base. */
+void large_diff_note_replaced(struct large_key *k, const struct object *old);
+
+/* These two need l->own. The request creates a pin for the trees that the steps build. */
+int large_diff_request(struct large_key *k, uint64_t pin_id, struct buf *request);
+int large_diff_answer(struct large_key *k, struct slice request, size_t max_bytes,
+                      struct buf *answer);
+
+/* Apply some edits. Returns 1 if none is left, 0, a wait_reason or an error. */
+int large_diff_step(struct large_key *k, uint64_t pin_id, struct large_diff *d);
 
 /* large_patch.c */
 

@@ -158,6 +158,8 @@ static int admit(struct large *l, const struct position *pos, const struct objec
     }
     if (rc != 0)
         return rc;
+    if (!same_trees && buf_len(&before->roots) > 0 && buf_len(&after->roots) > 0)
+        large_diff_note_replaced(k, old);
     if (!same_trees)
         large_retire(k, buf_slice(&before->roots));
     k->roots_changed |= !same_trees;

@@ -6,6 +6,8 @@
  * If that member is in another data centre, the primaries come first, so that a page crosses the distance once.
  * Local requests must not wait for that distance, so a pull from a local member suspends such a one.
  *
+ * A source in another data centre also sends edits (large_diff.c). BUILDING applies them before PLANNING.
+ *
  * A repair skips no subtree. After each source, it checks whether the own trees are complete again.
  *
  *   CHOOSING -> PINNING -> PLANNING -> WALKING -> FETCHING -> STORING
@@ -38,6 +40,7 @@ enum pull_state {
     PULL_CHOOSING,
     PULL_VERIFYING, /* the own trees, in a repair */
     PULL_PINNING,
+    PULL_BUILDING,
     PULL_PLANNING,
     PULL_WALKING,
     PULL_FETCHING,
@@ -70,6 +73,8 @@ struct large_pull {
     struct buf bases;   /* for each of those, an own page that may be similar, after its length */
     struct buf arrived; /* the first of those pages; the last one may be incomplete */
     struct buf own_roots;
+    uint64_t diff_pin;      /* 0: it has asked for no edits */
+    struct large_diff diff; /* borrows from `arrived` */
 };
 
 static uint16_t source_of(const struct large_key *k)
@@ -111,6 +116,11 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
     struct buf signatures = {0};
     int rc = 0;
 
+    if (request != 0 && ids.len == 0 && p->has_trees && !p->repairs &&
+        large_diff_is_used(l, member)) {
+        p->diff_pin = rand_next(&l->rand) | 1;
+        rc = large_diff_request(k, p->diff_pin, &signatures);
+    }
     for (size_t at = 0; rc == 0 && at < ids.len && varint_take_string(&bases, &base);
          at += PAGE_ID_BYTES)
         rc = page_diff_sign(base, &signatures);
@@ -141,8 +151,13 @@ static void leave_source(struct large_key *k)
 
     if (p->state > PULL_VERIFYING)
         send_request(k, 0, slice_of(NULL, 0));
-    if (p->state == PULL_VERIFYING || p->state == PULL_MERGING)
+    if (p->state == PULL_VERIFYING)
         large_renew(k, p->pin, 0);
+    if (p->state == PULL_MERGING)
+        large_diff_end_pin(k, p->pin, source_of(k), false);
+    if (p->diff_pin != 0)
+        large_renew(k, p->diff_pin, 0);
+    p->diff_pin = 0;
     large_free_pages(&p->unvisited);
     buf_clear(&p->object);
     buf_clear(&p->missing);
@@ -157,6 +172,8 @@ void large_pull_end(struct large_key *k)
     struct large_pull *p = k->pull;
 
     ASSERT(p != NULL && k->l->pulls > 0);
+    if (p->diff_pin != 0)
+        large_renew(k, p->diff_pin, 0);
     large_free_pages(&p->unvisited);
     buf_free(&p->wanted);
     buf_free(&p->object);
@@ -557,6 +574,31 @@ static int take_pages(struct large_key *k, const struct msg_PAGES *m)
     return buf_append(&p->arrived, m->result.data, m->result.len);
 }
 
+static int take_edits(struct large_key *k, struct msg_PAGES m)
+{
+    struct large_pull *p = k->pull;
+    struct slice object;
+    int rc = varint_take_string(&m.result, &object) ? take_object(k, object) : -ERR_FORMAT;
+
+    if (rc != 0 || m.result.len == 0 || (rc = take_pages(k, &m)) != 0)
+        return rc;
+    p->diff = (struct large_diff){.rest = buf_slice(&p->arrived)};
+    p->state = PULL_BUILDING;
+    return 0;
+}
+
+/* After a failure, the walk fetches the pages. */
+static int build(struct large_key *k)
+{
+    int rc = large_diff_step(k, k->pull->diff_pin, &k->pull->diff);
+
+    if (rc == 0 || large_must_wait(rc))
+        return rc;
+    buf_clear(&k->pull->arrived);
+    k->pull->state = PULL_PLANNING;
+    return 0;
+}
+
 static void take_answer(struct large_key *k, const struct msg_PAGES *m)
 {
     struct large_pull *p = k->pull;
@@ -568,7 +610,7 @@ static void take_answer(struct large_key *k, const struct msg_PAGES *m)
     if (m->importing && p->remote && p->tried != p->offerer)
         k->yields_until_us = l->now_us + YIELD_US;
     if (m->status == 0 && p->state == PULL_PINNING)
-        rc = take_object(k, m->result);
+        rc = p->diff_pin != 0 ? take_edits(k, *m) : take_object(k, m->result);
     else if (m->status == 0 && m->result.len > 0)
         rc = take_pages(k, m);
     if (rc != 0)
@@ -746,6 +788,8 @@ static int advance(struct large_key *k)
     case PULL_PINNING:
     case PULL_FETCHING:
         return await_answer(k);
+    case PULL_BUILDING:
+        return build(k);
     case PULL_PLANNING:
         return plan(k);
     case PULL_WALKING:
@@ -781,9 +825,12 @@ int large_pull_step(struct large_key *k)
         k->wakes = true;
     }
     large_wake_at(k, min_u64(k->pull->wake_us, now_us + CHECK_US));
-    for (const struct large_pull *p = k->pull; p != NULL; p = p->suspended)
+    for (const struct large_pull *p = k->pull; p != NULL; p = p->suspended) {
         if (p->state != PULL_CHOOSING)
             large_renew(k, p->pin, COORD_PIN_US);
+        if (p->diff_pin != 0)
+            large_renew(k, p->diff_pin, COORD_PIN_US);
+    }
     int rc = advance(k);
 
     if (rc >= 0 || large_must_wait(rc))

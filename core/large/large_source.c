@@ -63,6 +63,19 @@ static size_t answer_bytes(struct large *l, uint16_t member, const struct msg_FE
     return m->max_bytes != 0 ? min_u64(m->max_bytes, LARGE_ANSWER_BYTES) : LARGE_ANSWER_BYTES;
 }
 
+static int add_edits(struct large_key *k, uint16_t member, const struct msg_FETCH_PAGES *m,
+                     struct buf *result, struct msg_PAGES *answer)
+{
+    size_t object_bytes = answer->result.len;
+    int rc = large_diff_answer(k, m->signatures, answer_bytes(k->l, member, m), result);
+
+    answer->result = rc == 0 ? buf_slice(result) : slice_of(NULL, 0);
+    if (rc == 0)
+        answer->pause_us = charge(k->l, member, m, buf_len(result) - object_bytes);
+    large_renew(k, m->pin, COORD_PIN_US + answer->pause_us);
+    return rc;
+}
+
 int large_serve(struct large *l, uint16_t member, const struct msg_FETCH_PAGES *m,
                 struct buf *pages, struct msg_PAGES *answer)
 {
@@ -77,14 +90,21 @@ int large_serve(struct large *l, uint16_t member, const struct msg_FETCH_PAGES *
     if (k == NULL)
         return -ERR_BUSY;
     answer->importing = large_pull_is_importing(k);
-    if (m->request != 0 && m->ids.len == 0)
-        return pin_object(k, m, &answer->result);
-    if (large_renew(k, m->pin, m->request != 0 ? COORD_PIN_US : 0) == NULL)
+    if (m->request == 0) {
+        large_diff_end_pin(k, m->pin, member, true);
+        return 0;
+    }
+    if (m->ids.len == 0) {
+        int rc = pin_object(k, m, &answer->result);
+
+        return rc == 0 && m->signatures.len > 0 ? add_edits(k, member, m, pages, answer) : rc;
+    }
+    if (large_renew(k, m->pin, COORD_PIN_US) == NULL)
         return -ERR_NOTFOUND;
     size_t end = m->offset + answer_bytes(l, member, m);
     int rc = m->offset <= LIMIT_OBJECT ? read_pages(k, m, end, pages) : -ERR_FORMAT;
 
-    if (rc != 0 || m->request == 0)
+    if (rc != 0)
         return rc;
     /* A long page would silence a slow link until it counts as failed. */
     end = m->max_bytes != 0 ? min_u64(end + SLACK_BYTES, buf_len(pages)) : buf_len(pages);

@@ -186,6 +186,8 @@ REMOTE_COPY_COUNTS 6 --scene cut : write .* was acknowledged with .* durable cop
 JOINING_SERVES 6 --scene join : node .* answers before its data centre has the data
 LEAVING_WRITES 6 --scene drain : node .* writes although its data centre is
 FIRST_PRIMARY_IGNORES_REMOTE 6 --scene relay : write .* updates a value without write
+BASE_NOT_KEPT 6 --scene busy : fetches pages of a busy key from another data centre
+DIFF_LEAKS_PAGES 6 --scene busy : keeps an unreachable page after healing
 AFTER_IGNORED 6 --scene after : at node .* \(request .*\) misses write
 GAP_IGNORES_START 12 --scene gap : node .* reports that data centre .* has write .* of node .*, which it lacks
 GAP_IGNORES_DROP 12 --scene gap : node .* reports that data centre .* has write .* of node .*, which it lacks

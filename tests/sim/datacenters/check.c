@@ -195,6 +195,8 @@ void dc_check_crossing(struct sim *s, unsigned from, unsigned to, const struct m
 {
     struct slice key;
 
+    if (m->kind == MSG_FETCH_PAGES && m->u.FETCH_PAGES.ids.len > 0 && s->dcs->ships_edits)
+        sim_fail(s, "node %u fetches pages of a busy key from another data centre", from);
     if (m->kind == MSG_GET || m->kind == MSG_GET_DONE || m->kind == MSG_MERGED ||
         m->kind == MSG_FETCH_PAGES || m->kind == MSG_PAGES)
         return;

@@ -75,9 +75,10 @@ struct dcs {
     /* The parts in this run, or DC_NONE. The anchor never goes. */
     unsigned anchor, joiner, leaver, doomed;
     uint64_t gossip_us, detect_us;
-    bool faultless; /* nothing at all goes wrong or changes */
-    bool aims;      /* a cut often follows a change at once */
-    bool retired;   /* the data centres that are gone stay switched off */
+    bool ships_edits; /* no page may cross between data centres */
+    bool faultless;   /* nothing at all goes wrong or changes */
+    bool aims;        /* a cut often follows a change at once */
+    bool retired;     /* the data centres that are gone stay switched off */
 };
 
 static inline bool dc_is_listed(uint8_t state)

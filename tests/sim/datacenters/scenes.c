@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/mergeable/mergeable.h"
 
 /* Keys of sim_make_keys(). */
 enum { LOOSE = 0, STRICT = 2, OTHER_STRICT = 3, THIRD_STRICT = 6 };
@@ -279,6 +280,39 @@ static void prepare_relay(struct sim *s)
     s->net.wan_us[0][1] = s->net.wan_us[1][0] = MS(10);
 }
 
+static void raise_score(struct sim *s, unsigned dc, unsigned member)
+{
+    struct model_request request = {
+        1, {{.op = MODEL_INCREMENT, .type = MERGEABLE_ZSET, .member = member, .value = 3}}};
+
+    client_check_attempt(s, history_add_write(s, LOOSE, request), replica(s, dc, LOOSE, 0));
+}
+
+/* One data centre or both write a sorted set several times in each round trip. Only edits may cross. */
+static void play_busy(struct sim *s)
+{
+    for (unsigned member = 0; member < MODEL_MEMBERS; member++) {
+        raise_score(s, 0, member);
+        client_check_wait(s);
+    }
+    pass(s, SEC(8));
+    s->remote_repair_paused = true;
+    pass(s, SEC(4));
+    s->dcs->ships_edits = !s->options.cold;
+    for (unsigned i = 0; i < 100; i++) {
+        raise_score(s, i & s->options.seed & 1, (unsigned)sim_range(s, 0, MODEL_MEMBERS - 1));
+        pass(s, MS(50));
+    }
+    s->dcs->ships_edits = false;
+    client_check_wait(s);
+}
+
+static void prepare_busy(struct sim *s)
+{
+    prepare_relay(s);
+    s->net.wan_us[0][1] = s->net.wan_us[1][0] = MS(80);
+}
+
 #define LAYOUT(dcs, joins, goes, dies, ...)                                                        \
     {                                                                                              \
         .count = dcs, .joiner = joins, .leaver = goes, .doomed = dies, __VA_ARGS__                 \
@@ -294,6 +328,7 @@ static const struct scene {
     {"cut", play_cut, NULL, PLAIN(.initial_nodes = {3, 4})},
     {"after", play_after, NULL, PLAIN(.initial_nodes = {3, 4})},
     {"relay", play_relay, prepare_relay, PLAIN(.initial_nodes = {3, 3})},
+    {"busy", play_busy, prepare_busy, PLAIN(.initial_nodes = {3, 3})},
     {"ring", play_ring, NULL, PLAIN(.initial_nodes = {3, 3}, .spares = {0, 1})},
     {"join", play_join, NULL, LAYOUT(2, 1, DC_NONE, DC_NONE, .initial_nodes = {3, 3})},
     {"drain", play_drain, NULL, LAYOUT(2, DC_NONE, 1, DC_NONE, .initial_nodes = {3, 3})},

@@ -1,0 +1,149 @@
+/* The diff of two trees rebuilds one from the other. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include <cmocka.h>
+
+#include "base/err.h"
+#include "base/rand.h"
+#include "core/pages/tree_diff.h"
+
+enum { SLOTS = 65536, KEYS = 500, EDIT_BYTES = 14 };
+
+static struct slot {
+    struct page_id id;
+    struct buf bytes;
+} slots[SLOTS];
+static struct page_cache cache;
+static struct rand dice;
+
+static struct slot *slot_of(const struct page_id *id)
+{
+    size_t at = load_le64(id->b + 8) % SLOTS;
+
+    while (page_id_is_set(&slots[at].id) && !page_id_equal(&slots[at].id, id))
+        at = (at + 1) % SLOTS;
+    return &slots[at];
+}
+
+static int get(const struct page_store *s, const struct page_id *id, struct slice *bytes)
+{
+    (void)s;
+    *bytes = buf_slice(&slot_of(id)->bytes);
+    return bytes->len > 0 ? 0 : -ERR_NOTFOUND;
+}
+
+static int put(const struct page_store *s, const struct page_id *id, struct slice bytes)
+{
+    struct slot *slot = slot_of(id);
+
+    (void)s;
+    slot->id = *id;
+    buf_clear(&slot->bytes);
+    return buf_append(&slot->bytes, bytes.data, bytes.len);
+}
+
+static const struct page_store store = {.get = get, .put = put, .cache = &cache, .leaf_bytes = 128};
+
+static void add_edit(struct buf *edits, uint8_t removes, uint64_t number)
+{
+    uint8_t key[8], value = (uint8_t)rand_next(&dice);
+
+    store_be64(key, number);
+    assert_int_equal(buf_append(edits, &removes, 1), 0);
+    assert_int_equal(
+        page_entry_append(edits, &(struct page_entry){slice_of(key, 8), slice_of(&value, 1), 1, 0}),
+        0);
+}
+
+/* It frees the edits. */
+static int apply(struct page_id *root, struct buf *edits)
+{
+    int rc = 0;
+
+    for (struct slice rest = buf_slice(edits); rc == 0 && rest.len > 0;)
+        rc = tree_diff_apply(&store, PAGE_MEMBERS, root, &rest);
+    buf_free(edits);
+    return rc;
+}
+
+/* Edit one in so many keys. Returns the bytes of the edits. */
+static size_t change(struct page_id *root, unsigned one_in, unsigned removed_percent)
+{
+    struct buf edits = {0};
+
+    for (unsigned key = 0; key < KEYS; key++)
+        if (key == KEYS / 2 || rand_below(&dice, one_in) == 0)
+            add_edit(&edits, key != KEYS / 2 && rand_below(&dice, 100) < removed_percent, key);
+    size_t bytes = buf_len(&edits);
+
+    assert_int_equal(apply(root, &edits), 0);
+    return bytes;
+}
+
+static void copy(struct page_id *from, const struct page_id *to, struct tree_diff_budget budget)
+{
+    struct buf edits = {0};
+    size_t most = budget.edit_bytes;
+
+    assert_int_equal(tree_diff_encode(&store, from, to, &budget, &edits), 0);
+    assert_true(buf_len(&edits) <= most);
+    assert_int_equal(apply(from, &edits), 0);
+}
+
+static void a_diff_costs_the_changes_and_gives_the_same_root(void **state)
+{
+    struct page_id to = {{0}};
+
+    (void)state;
+    change(&to, 1, 0);
+    for (unsigned round = 0; round < 100; round++) {
+        struct page_id from = to;
+        size_t bytes = change(&to, 1u << round % 10, round % 3 * 50);
+
+        copy(&from, &to, (struct tree_diff_budget){bytes / EDIT_BYTES * 4096, bytes});
+        assert_true(page_id_equal(&from, &to));
+    }
+}
+
+static void a_diff_beyond_its_budget_has_the_first_edits(void **state)
+{
+    struct page_id from = {{0}}, to = {{0}};
+    unsigned rounds = 0;
+
+    (void)state;
+    change(&from, 1, 0);
+    change(&to, 1, 0);
+    for (; !page_id_equal(&from, &to) && rounds < KEYS; rounds++)
+        copy(&from, &to, (struct tree_diff_budget){SIZE_MAX, (size_t)EDIT_BYTES * KEYS / 10});
+    assert_int_equal(rounds, 10);
+}
+
+static void malformed_edits_change_nothing(void **state)
+{
+    struct page_id root = {{0}};
+
+    (void)state;
+    for (unsigned flaw = 0; flaw < 3; flaw++) {
+        struct buf edits = {0};
+
+        add_edit(&edits, 0, 1);
+        add_edit(&edits, flaw == 0 ? 2 : 0, flaw == 1 ? 1 : 2);
+        assert_int_equal(buf_append(&edits, "", flaw == 2), 0);
+        assert_int_equal(apply(&root, &edits), -ERR_FORMAT);
+        assert_false(page_id_is_set(&root));
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_diff_costs_the_changes_and_gives_the_same_root),
+        cmocka_unit_test(a_diff_beyond_its_budget_has_the_first_edits),
+        cmocka_unit_test(malformed_edits_change_nothing),
+    };
+
+    rand_seed(&dice, 1);
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
