@@ -250,7 +250,8 @@ def concurrent_siblings_are_joined() -> None:
 
 @case
 def writes_that_only_the_patch_of_a_fallback_holds_are_saved() -> None:
-    nodes = Cluster(nodes=4, workers=1, options=[*OPTIONS, *SLOW_REPAIR])
+    # With a later protocol, fallbacks copy sets of this size.
+    nodes = Cluster(nodes=4, workers=1, options=[*OPTIONS, *SLOW_REPAIR, "protocol_max=8"])
     keys = [f"set:{i}" for i in range(8)]
     fill_sets(nodes.port(1), keys)
     await_replicas(nodes, keys)
