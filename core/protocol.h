@@ -183,8 +183,8 @@
 #define PROTOCOL_FALLBACK_PAGES 9
 /* The first version in which a pull from another data centre gets edits in place of pages. */
 #define PROTOCOL_TREE_DIFFS 9
-/* The first version that pages a collection from 3 KiB on. */
-#define PROTOCOL_EARLY_PAGING 9
+/* The first version that pages a collection from 3 KiB on, in smaller pages. */
+#define PROTOCOL_SMALL_PAGES 9
 
 struct protocol_range {
     uint8_t oldest, newest;

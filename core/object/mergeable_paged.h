@@ -74,10 +74,7 @@ void mergeable_begin_paged(struct mergeable *s);
 int mergeable_peek_trees(struct slice encoded, struct buf *roots, size_t *edit_bytes);
 
 /* Must so many bytes of edits be applied to the pages before the next write? All replicas decide alike. */
-static inline bool mergeable_edits_are_due(const struct page_store *store, size_t edit_bytes)
-{
-    return edit_bytes > (size_t)4 * store->leaf_bytes;
-}
+bool mergeable_edits_are_due(const struct page_store *store, size_t edit_bytes);
 
 /* Take a step in applying a part's edits. Returns 1 if none is left, 0, or an error after which it can be repeated. */
 int mergeable_apply_edits(const struct page_store *store, struct mergeable_part *part);
@@ -103,10 +100,7 @@ static inline uint32_t mergeable_inline_cells(const struct page_store *store)
     return store->leaf_bytes * store->leaf_bytes / 2048;
 }
 
-static inline size_t mergeable_inline_bytes(const struct page_store *store)
-{
-    return (size_t)64 * store->leaf_bytes;
-}
+size_t mergeable_inline_bytes(const struct mergeable *s);
 
 void mergeable_make_paged(struct mergeable *s);
 

@@ -140,8 +140,7 @@ int object_mergeable_trees(const struct object *o, struct buf *roots, size_t *ed
 
 static bool outgrows_inline(const struct mergeable *s, size_t bytes)
 {
-    return s->paged == NULL && s->type != MERGEABLE_STRING &&
-           bytes > mergeable_inline_bytes(s->store);
+    return s->paged == NULL && s->type != MERGEABLE_STRING && bytes > mergeable_inline_bytes(s);
 }
 
 static int check_size(const struct mergeable *s, size_t bytes)

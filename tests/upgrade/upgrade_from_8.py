@@ -55,6 +55,34 @@ class Documents:
             same(dict(zip(self.values, values)), self.values)
 
 
+class Leaderboards:
+    """Sorted sets of database 0. The upgrade pages the small one, and gives the large one smaller pages."""
+
+    def __init__(self):
+        self.random = random.Random(int(os.environ.get("SEED", 1)))
+        self.scores = {f"leaderboard:{size}": [0] * size for size in (200, 3000)}
+        for key, scores in self.scores.items():
+            self.change(1, key, len(scores))
+
+    def change(self, k, key, count):
+        scores = self.scores[key]
+        members = self.random.sample(range(len(scores)), count)
+        for member in members:
+            scores[member] = self.random.randrange(1000)
+        write(cluster.port(k), 0, [("ZADD", key, *(word for member in members for word in (scores[member], member)))])
+
+    def check(self):
+        for k in NODES:
+            for key in self.scores:
+                self.change(k, key, 20)
+            self.compare(cluster.port(k))
+
+    def compare(self, port):
+        for key, scores in self.scores.items():
+            ranked = sorted((score, b"%d" % member) for member, score in enumerate(scores))
+            equal(run(port, 0, [("ZRANGE", key, 0, -1)]), [[member for _, member in ranked]])
+
+
 def shared_syncs(counter):
     """Write to several databases at once, and return a counter of node 1."""
     with contextlib.ExitStack() as stack:
@@ -81,7 +109,8 @@ rolling = Rolling(os.environ["CLOCKWISE_RELEASE_8"], [
     f"requirepass={FILE_PASSWORD}", f"aclfile={ACL_FILE}"])
 cluster = rolling.cluster
 every_type, catalog, documents = EveryType(cluster), Catalog(cluster), Documents()
-rolling.loads += [every_type, catalog]
+leaderboards = Leaderboards()
+rolling.loads += [every_type, catalog, leaderboards]
 Key.reads_first = True
 load = traffic = None
 load_keys = []
@@ -138,7 +167,7 @@ def the_archive_of_the_release_is_continued_and_restored():
     tool(cluster.port(1), "backup", "--incremental", ARCHIVE)
     target = Cluster(nodes=1, workers=1, options=["partitions=8", DATABASES, f"requirepass={Redis.password}"])
     tool(target.port(1), "restore", ARCHIVE)
-    for data in (every_type, documents):
+    for data in (every_type, documents, leaderboards):
         data.compare(target.port(1))
     equal(catalog.wrong_code(target.port(1)), [])
     target.destroy()

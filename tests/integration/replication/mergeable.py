@@ -76,8 +76,8 @@ def a_read_of_several_keys_decodes_a_bounded_number_of_members():
     equal(r("SADD", "crowd", *range(20_000)), 20_000)
     equal(r("SINTERCARD", 2, "crowd", "crowd"), 20_000)
     equal(r("SINTERCARD", 60, "nobody", *["crowd"] * 59), 0)
-    equal(r("SADD", "group", *range(500)), 500)
-    assert "reads or writes too much" in refusal("SINTERCARD", 2200, *["group"] * 2200)
+    equal(r("SADD", "group", *range(100)), 100)  # it stays inline
+    assert "reads or writes too much" in refusal("SINTERCARD", 11_000, *["group"] * 11_000)
     equal(r("DEL", "crowd"), 1)
 
 

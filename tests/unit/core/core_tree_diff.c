@@ -44,7 +44,7 @@ static int put(const struct page_store *s, const struct page_id *id, struct slic
     return buf_append(&slot->bytes, bytes.data, bytes.len);
 }
 
-static const struct page_store store = {.get = get, .put = put, .cache = &cache, .leaf_bytes = 128};
+static struct page_store store = {.get = get, .put = put, .cache = &cache, .leaf_bytes = 128};
 
 static void add_edit(struct buf *edits, uint8_t removes, uint64_t number)
 {
@@ -136,12 +136,33 @@ static void malformed_edits_change_nothing(void **state)
     }
 }
 
+static void an_older_tree_gets_small_pages_with_its_edits(void **state)
+{
+    struct page_id old = {{0}}, new = {{0}};
+    struct rand same_values = dice;
+
+    (void)state;
+    store.leaf_bytes = PAGE_LEAF_BYTES;
+    change(&old, 1, 0);
+    store.small_pages = true;
+    dice = same_values;
+    change(&new, 1, 0);
+    copy(&old, &new, (struct tree_diff_budget){SIZE_MAX, SIZE_MAX});
+    assert_false(page_id_equal(&old, &new));
+    for (unsigned round = 0; round < 100; round++) {
+        change(&new, KEYS / 2, 50);
+        copy(&old, &new, (struct tree_diff_budget){SIZE_MAX, SIZE_MAX});
+    }
+    assert_true(page_id_equal(&old, &new));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_diff_costs_the_changes_and_gives_the_same_root),
         cmocka_unit_test(a_diff_beyond_its_budget_has_the_first_edits),
         cmocka_unit_test(malformed_edits_change_nothing),
+        cmocka_unit_test(an_older_tree_gets_small_pages_with_its_edits),
     };
 
     rand_seed(&dice, 1);
