@@ -7,7 +7,7 @@ from typing import Any
 from cores import CountedNode, read_profile
 from lib import BUILD, Redis
 from linearizable import SETTLE_S, Report, running, show
-from mergeable_large import heal, large, leaderboard, wipe
+from mergeable_large import bulk, heal, large, leaderboard, logged, wipe
 from systems import Clockwise, have
 
 HASHES = 10_000
@@ -99,7 +99,7 @@ def instructions(args: Namespace, report: Report) -> None:
 
 
 ROWS = {"small": small, "large": large, "leaderboard": leaderboard, "heal": heal, "instructions": instructions,
-        "wipe": wipe}
+        "logged": logged, "bulk": bulk, "wipe": wipe}
 
 
 def mergeable(args: Namespace, report: Report) -> None:

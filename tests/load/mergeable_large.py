@@ -3,6 +3,7 @@ import json
 import random
 import statistics
 import time
+import uuid
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -19,6 +20,8 @@ FLUSHED_S = 12  # flush_age and the flush
 CHANGES = 100
 MEMBER_BYTES = 24  # a name and a score
 QUIET_S = 5
+LOGGED_SIZES = (10, 30, 50, 70, 100, 400, 1000, 10_000, 100_000)
+LOGGED_WRITES = 400
 
 # The command that fills a collection, then the write and the read that are measured.
 TYPES = {"hash": ("HSET", "HSET {} KEY RANDOM", "HGET {} KEY"),
@@ -131,6 +134,58 @@ def info(system: Clockwise, name: str) -> list[int]:
         with Redis(port(system, k)) as node:
             values.append(int(node.info("clockwise")[name]))
     return values
+
+
+def logged_bytes(system: Clockwise) -> float:
+    """The mean of the nodes, once their background work has ended."""
+    def read(k: int) -> int:
+        with Redis(port(system, k)) as node:
+            return int(node.info("persistence")["journal_written_bytes"])
+
+    last = -1
+    while (total := sum(map(read, NODES))) != last:
+        last = total
+        time.sleep(0.5)
+    return total / len(NODES)
+
+
+def logged(args: Namespace, report: Report) -> None:
+    members, dice, costs = args.members or LARGE, random.Random(1), {}
+
+    def add(key: str, count: int) -> None:
+        node("SADD", key, *(str(uuid.UUID(int=dice.getrandbits(128))) for _ in range(count)))
+
+    with running(Clockwise("clockwise", 3, 1)) as system, Redis(port(system, 1)) as node:
+        for size in [size for size in LOGGED_SIZES if size < members] + [members]:
+            keys = [f"set:{size}:{i}" for i in range(max(5 * LOGGED_WRITES // size, 1))]
+            for key in keys:
+                for first in range(0, size, 50 * FILL_BATCH):
+                    add(key, min(50 * FILL_BATCH, size - first))
+            await_replicas(system, keys[-1])
+            before = logged_bytes(system)
+            for i in range(LOGGED_WRITES):
+                add(keys[i % len(keys)], 1)
+            costs[size] = (logged_bytes(system) - before) / LOGGED_WRITES
+    show(report, "logged for one SADD, at the worst size", max(costs.values()), "B", 4096, 600,
+         "; ".join(f"{size:,} members: {cost:,.0f}" for size, cost in costs.items()), case="mergeable")
+
+
+def bulk(args: Namespace, report: Report) -> None:
+    members = args.members or LARGE
+    with running(Clockwise("clockwise", 3, 1)) as system, Redis(port(system, 1)) as node:
+        before = system.written()
+        for first in range(0, members, FILL_BATCH):
+            node.pipeline([("SADD", "bulk", member(i)) for i in range(first, min(first + FILL_BATCH, members))],
+                          FILL_BATCH)
+        await_replicas(system, "bulk")
+        time.sleep(FLUSHED_S)
+        written, missing = system.written() - before, members - node("SCARD", "bulk")
+    if written == 0:
+        print("# bytes written left out: TMPDIR is not on a disk", flush=True)
+        return
+    row, cost = "written by a node per pipelined member", written / len(NODES) / members
+    print(f"{row:42} {cost:8.2f} B    aim 400  {members:,} members, {missing} missing", flush=True)
+    report.append({"case": "mergeable", "row": row, "value": cost, "unit": "B", "aim": 400, "errors": missing})
 
 
 def link_bytes(system: Clockwise) -> int:
