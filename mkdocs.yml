@@ -19,6 +19,7 @@ nav:
   - Start:
       - Overview: index.md
       - replace-redis.md
+      - Sessions in two data centres: sessions.md
       - tutorial.md
       - install.md
       - production.md

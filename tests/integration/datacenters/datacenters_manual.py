@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/datacenters.md. The commands and the configuration come from the page, on free ports."""
+"""Follows docs/sessions.md and docs/datacenters.md. Commands and configuration come from the pages, on free ports."""
 import os
 import re
 import subprocess
@@ -91,19 +91,20 @@ def has(node: Node, database: int, value: str) -> bool:
 @case
 def the_example_on_one_machine_works_as_typed() -> None:
     base = free_base(6)
-    page = re.sub(r"\b7([1-6])00\b", lambda port: str(base + 100 * int(port[1])), SECTIONS["Try it on one machine"])
+    page = re.sub(r"\b7([1-6])00\b", lambda port: str(base + 100 * int(port[1])), read_page("docs/sessions.md"))
+    page = page.replace(" build/", f" {BUILD}/")
     expected = steps(page.replace("$ scripts/cluster up", f"$ scripts/cluster up -b {base} -o {PATIENT}"))
-    assert len(expected) >= 7, expected
+    assert len(expected) >= 18, expected
     with tempfile.TemporaryDirectory(prefix="cw-") as folder:
-        where = {"cwd": ROOT, "env": dict(os.environ, CLOCKWISE_BUILD=BUILD, CLOCKWISE_CLUSTER=folder)}
+        where = {"cwd": ROOT, "env": dict(os.environ, CLOCKWISE_BUILD=BUILD, CLOCKWISE_CLUSTER=f"{folder}/cluster")}
         try:
             for command, want in expected:
                 if command.startswith("sleep"):  # a busy machine may need longer
-                    eventually(command, lambda: shell(command, **where) == want)
+                    eventually(command, lambda: shell(command.partition(";")[2], **where) == want)
                 else:
                     equal(shell(command, **where), want, f"{command}:")
         finally:
-            shell("scripts/cluster down", **where)
+            shell('[ ! -e "$CLOCKWISE_CLUSTER" ] || scripts/cluster down', **where)
 
 
 @case
