@@ -122,6 +122,10 @@ def rate_headings(peer: str) -> list[str]:
     return ["Clockwise, thousand/s", f"{peer}, thousand/s", f"times {peer}"]
 
 
+def summary(load: str, peer: str, ratio: Figure) -> list[str | Figure]:
+    return [load, CASES[ratio.case].data, peer, ratio]
+
+
 def sick(fault: str, ours: str, etcds: str) -> list[Figure]:
     return [*(figure("sick-node", f"{fault}, database {database}: {ours}") for database in (0, 1)),
             figure("sick-node", fault, etcds, system="etcd")]
@@ -134,20 +138,17 @@ PLOT_PAGE, PLOT_CASE = "docs/growth.svg", "growth"
 # Each page's generated parts. A part stands between the lines <!-- figures: NAME --> and <!-- end of figures -->.
 PAGES: dict[str, dict[str, Table | str]] = {
     "README.md": {
-        "growth": [
-            [*GROWTH_HEADINGS],
-            ["Thousand new keys/s, from 3 to 10 million stored keys", *growth("new, last 70%", "rate", 1000)]],
-        "cold": [[*GROWTH_HEADINGS], *cold_rates("reads"), *cold_rates("overwrites")],
         "summary": [
-            ["load", "unit", "result"],
-            *([f"Database 0, one node: `{test}`", "times Valkey's rate", figure("one-node", f"{test} x1, times Valkey")]
+            ["load", "data", "compared with", "times its rate"],
+            *(summary(f"Database 0, one node: `{test}`", "Valkey", figure("one-node", f"{test} x1, times Valkey"))
               for test in ("SET", "GET")),
-            ["Database 0, three nodes: `SET`", "times Valkey's rate with two replicas and `WAIT 1`",
-             figure("three-nodes", "SET x1, times replicated Valkey")],
-            ["Database 1, one node: the mean of ten commands, pipelined", "times Valkey's rate", MEAN_OF_COMMANDS],
-            ["Database 1, three nodes: `SET`", "times etcd's rate", figure("etcd", "SET, times etcd")],
-            *([f"Database 1: the pause of writes when the leader is {fault}", "ms",
-               figure("failover", f"pause, leader {fault}")] for fault in ("killed", "frozen"))],
+            *(summary(f"Database 0, three nodes: `{test}`{', pipelined' if depth > 1 else ''}", "Valkey, two replicas",
+                      figure("three-nodes", f"{test} x{depth}, times replicated Valkey")) for test, depth in LOADS),
+            summary("Database 1, one node: the mean of ten commands, pipelined", "Valkey", MEAN_OF_COMMANDS),
+            summary("Database 1, one node: `RPOP`, pipelined", "Valkey", figure("commands", "RPOP", "ratio")),
+            summary("Database 1, three nodes: `SET`", "etcd", figure("etcd", "SET, times etcd")),
+            *(summary(f"Database 1, one node: {row} from a simulated disk, a tenth cached", "Kvrocks",
+                      figure("cold", row, "ratio", system="db1")) for row in ("reads", "overwrites"))],
         "setup": SETUP,
     },
     "docs/operations.md": {
