@@ -49,7 +49,7 @@ CASES = {
                         "1 million values of 100 bytes", 55, (*VALKEY, "redis-cli")),
     "leaderboard": Case("mergeable --row leaderboard --rounds 1", "20,000 members", 15),
     "commands": Case("commands --row pipelines --keys 200000 --rounds 1",
-                     "200,000 keys or members", 30, (*VALKEY, "redis-benchmark", "redis-server", "redis-cli")),
+                     "up to 400,000 keys or elements", 30, (*VALKEY, "redis-benchmark", "redis-server", "redis-cli")),
     "etcd": Case("linearizable --row etcd --keys 100000 --seconds 2 --rounds 1",
                  "100,000 values of 100 bytes", 30, (*ETCD, "redis-server", "redis-cli")),
     "failover": Case("linearizable --row failover --rounds 1",
