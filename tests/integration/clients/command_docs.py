@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""COMMAND DOCS and COMMAND INFO tell of a command what redis-server tells of it, but for what is refused
+"""COMMAND DOCS and COMMAND INFO tell of a command what Redis 7.0 tells of it, but for what is refused
 here or is here alone. Client tools make their hints of the one, cluster clients route by the other."""
-import lib_redis_server
-from lib import Cluster, Redis, case, equal, finish, skip
+from lib import Cluster, Redis, case, equal, finish
+from lib_valkey import Redis70
 
 # What the two sides may differ in: arguments of ours that Redis has not.
 OURS = {"set": ["revision", "id", "context", "replicas", "ifeq-value", "ifne-value"], "client|kill": ["maxage"],
@@ -92,25 +92,30 @@ def every_argument_of_our_own_commands_is_told():
            "JOIN-DATACENTER", "LEAVE-DATACENTER", "FORCE-REMOVE-DATACENTER"})
 
 
-if lib_redis_server.installed():
+def all_arguments(port, protocol):
+    with Redis(port) as r:
+        r("HELLO", protocol)
+        return sorted(documented(r).items())
+
+
+def all_descriptions(port):
+    with Redis(port) as r:
+        names = sorted(documented(r))
+        return [((name, field), in_any_order(info[at]))
+                for name, info in zip(names, r("COMMAND", "INFO", *names)) for field, at in INFO.items()]
+
+
+reference = Redis70("command_docs")
+with reference.running():
     @case
     def arguments_are_those_of_redis():
-        with lib_redis_server.running() as port:
-            for protocol in (2, 3):
-                with Redis(port) as theirs, Redis(cluster.port(1)) as ours:
-                    ours("HELLO", protocol)
-                    theirs("HELLO", protocol)
-                    compare(documented(ours), documented(theirs))
+        for protocol in (2, 3):
+            compare(dict(all_arguments(cluster.port(1), protocol)), dict(reference.ask(all_arguments, protocol)))
 
     @case
     def commands_are_described_as_redis_describes_them():
-        with lib_redis_server.running() as port, Redis(port) as theirs, Redis(cluster.port(1)) as ours:
-            names, different = list(documented(ours)), []
-            for name, mine, redis in zip(names, ours("COMMAND", "INFO", *names), theirs("COMMAND", "INFO", *names)):
-                different += [(name, field, mine[at], redis[at]) for field, at in INFO.items() if redis is not None and
-                              (name, field) not in SINCE_7_2 | OUR_WAY and
-                              in_any_order(mine[at]) != in_any_order(redis[at])]
-        equal(different, [])
-else:
-    skip("arguments and descriptions are those of redis", "redis-server is not installed")
+        ours, theirs = dict(all_descriptions(cluster.port(1))), dict(reference.ask(all_descriptions))
+        shared = (ours.keys() & theirs.keys()) - SINCE_7_2 - OUR_WAY
+        equal([(key, ours[key], theirs[key]) for key in sorted(shared) if ours[key] != theirs[key]], [])
+        assert len(shared) > 120 * len(INFO)
 finish()

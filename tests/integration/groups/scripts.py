@@ -49,7 +49,7 @@ SCRIPTS = [
     "return redis.sha1hex(('x'):rep(1000):rep(70))",
     "return {('ab'):rep(2), (''):rep(3), unpack({1, 2, 3}, 2)}",
     "return {xpcall(function() error('x', 0) end, function(e) return e .. 'y' end)}",
-    "return {redis.call('info'):match('redis_version:(%d+)'), redis.call('info', 'replication'):match('role:%a+')}",
+    "return {redis.call('info', 'replication'):match('role:%a+')}",
     "return {redis.call('info', 'nothing'), redis.call('info', 'cpu', 'Clients'):find('redis_version') == nil}",
     "return {rawget(_G, 'absent') == nil, rawget(_G, 'redis') == redis, rawget(redis, 'call') == redis.call}",
     "local t = {} for name in pairs(bit) do t[#t + 1] = name end table.sort(t) return {t, next(struct) ~= nil}",
@@ -114,6 +114,14 @@ if lib_redis_server.installed():
         case(patterns_match_as_in_lua)
 else:
     skip("scripts against Redis", "redis-server is not installed")
+
+
+@case
+def a_script_reads_the_major_version_of_redis_7():
+    with connect(cluster, 1) as r:
+        for protocol in (2, 3):
+            r("HELLO", protocol)
+            equal(r("EVAL", "return redis.call('info'):match('redis_version:(%d+)')", 0), b"7")
 
 
 @case

@@ -1,4 +1,4 @@
-"""The replies of Valkey 9: from valkey-server if that is installed, and otherwise from a recording.
+"""The replies of Valkey 9 or Redis 7.0: from that server if it is installed, and otherwise from a recording.
 
 `make record-valkey` writes the recordings. Read one with xzcat. Its first line names the server. Each other line has
 the digest of a call of Valkey.ask() and its result, so a test that sends other commands cannot get stale replies."""
@@ -17,26 +17,27 @@ import lib_data_driver
 import lib_redis_server
 from lib import ROOT, say
 
-PROGRAM = "valkey-server"
 RECORDS = bool(os.environ.get("CLOCKWISE_RECORD_VALKEY"))
 RECORDED_SEED = 1
 
 
-def installed_version() -> str | None:
-    if not lib_redis_server.installed(PROGRAM):
+def installed_version(program: str, series: str) -> str | None:
+    if not lib_redis_server.installed(program):
         return None
-    found = re.search(r" v=(9\.\S+)", subprocess.check_output([PROGRAM, "--version"], text=True))
+    found = re.search(rf" v=({re.escape(series)}\.\S+)", subprocess.check_output([program, "--version"], text=True))
     return found[1] if found else None
 
 
 class Valkey:
-    def __init__(self, name: str, commands: int) -> None:
+    program, series = "valkey-server", "9"
+
+    def __init__(self, name: str, commands: int = 0) -> None:
         """SEED and COMMANDS choose another run only if no recording is read or written."""
         self.path = os.path.join(ROOT, "tests", "integration", "clients", "recorded", f"{name}.xz")
-        self.version, self.commands, self.port = installed_version(), commands, 0
+        self.version, self.commands, self.port = installed_version(self.program, self.series), commands, 0
         self.results: dict[str, str] = {}
         if RECORDS and not self.version:
-            sys.exit(f"cannot record: {PROGRAM} 9 is not on the PATH")
+            sys.exit(f"cannot record: {self.program} {self.series} is not on the PATH")
         if self.version and not RECORDS:
             self.commands = int(os.environ.get("COMMANDS", commands))
         else:
@@ -51,11 +52,11 @@ class Valkey:
                 self.results = dict(line.split(" ", 1) for line in f)
             yield
             return
-        with lib_redis_server.running(*lib_data_driver.REFERENCE_OPTIONS, program=PROGRAM) as self.port:
+        with lib_redis_server.running(*lib_data_driver.REFERENCE_OPTIONS, program=self.program) as self.port:
             yield
         if RECORDS:
             with lzma.open(self.path, "wt", preset=6 | lzma.PRESET_EXTREME) as f:
-                print(PROGRAM, self.version, file=f)
+                print(self.program, self.version, file=f)
                 f.writelines(f"{digest} {result}\n" for digest, result in self.results.items())
 
     def ask(self, function: Callable[..., Any], *arguments: Any) -> list[Any]:
@@ -67,6 +68,10 @@ class Valkey:
                 self.results[digest] = repr(result)
             return result
         if digest not in self.results:
-            raise AssertionError(f"{function.__name__} sends other commands than the recorded ones: "
-                                 "fix any earlier case, or install Valkey 9 and run make record-valkey")
+            raise AssertionError(f"{function.__name__} sends other commands than the recorded ones: fix any earlier "
+                                 f"case, or install {self.program} {self.series} and run make record-valkey")
         return list(ast.literal_eval(self.results[digest]))
+
+
+class Redis70(Valkey):
+    program, series = "redis-server", "7.0"
