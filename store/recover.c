@@ -380,7 +380,7 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
         log_error("the journal of worker %u is gone", worker);
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
     } else if (err == 0 && (s->known.copy || boot_is_copy(s->data_dir, dir))) {
-        log_error("the journal of worker %u is a copy: it may be older than its vnodes", worker);
+        log_warn("the journal of worker %u is a copy: it may be older than its vnodes", worker);
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
     } else if (err == 0 && cut) {
         log_notice("journal of worker %u: %s, so the newest records may be lost; its vnodes take "

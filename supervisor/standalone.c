@@ -23,9 +23,6 @@
 #include <stdio.h>
 #include <string.h>
 
-/* DATA_DIR/copies has a byte for each generation of copies. Each takes an era, and most are kept for other uses. */
-#define COPIES_MOST 48
-
 enum past {
     PAST_KEEP,       /* a member of a larger ring, a new node, or unknown */
     PAST_STANDALONE, /* the only member that its ring has ever had */
@@ -234,12 +231,9 @@ static int encode_new_ring(struct slice in, struct slice id, struct buf *out)
 static int save_new_node(const char *dir, const struct node_id *id, struct slice ring)
 {
     struct founding_saved saved;
-    char hex[2 * NODE_ID_BYTES + 1], path[FILE_PATH];
+    char hex[2 * NODE_ID_BYTES + 1];
 
-    file_path(path, "%s/copies", dir);
-    uint64_t copies = file_size(path);
-
-    if (copies >= COPIES_MOST || founding_file_load(dir, &saved) != 0 || saved.alone.epoch == 0)
+    if (founding_file_load(dir, &saved) != 0 || saved.alone.epoch == 0)
         return -ERR_NOTFOUND;
     saved.alone.proposer = *id;
     node_id_format(id, hex);
@@ -252,7 +246,7 @@ static int save_new_node(const char *dir, const struct node_id *id, struct slice
         (rc = identity_save(dir, IDENTITY_NEW_NODE)) != 0)
         return rc;
     log_notice("%s is a copy of a single node: it keeps the data, and takes a new node ID", dir);
-    return file_replace(dir, "copies", slice_of((char[COPIES_MOST]){0}, copies + 1));
+    return 0;
 }
 
 int standalone_adopt_copy(const struct conf *c, char *error, size_t error_size)

@@ -175,9 +175,10 @@ static int commit_applied(struct flush *f)
 
 static void publish_id(struct flush *f)
 {
+    static _Thread_local struct log_limit limit;
     struct vnode *v = f->v;
 
-    log_notice("vnode %" PRIu32 " takes a new id", v->partition);
+    log_limited(&limit, LOG_NOTICE, "vnode %" PRIu32 " takes a new id", v->partition);
     v->work.renewed = true;
     int err = atomic_load(&v->unlinked) ? 0 : vnode_write_id(f->conf->data_dir, v, f->conf->worker);
 

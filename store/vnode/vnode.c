@@ -280,7 +280,8 @@ static int recognise(struct vnode *v, const struct vnode_conf *conf,
                      const struct vnode_expected *expected, struct vnode_opened *found)
 {
     struct vnode_meta *meta = &v->work.meta;
-    const char *what = NULL;
+    static _Thread_local struct log_limit limit; /* a copied directory has a line for each vnode */
+    const char *what = NULL, *const copy = "its file is a copy";
     uint64_t inode, birth_ns, commits = lmdb_env_commits(v->env);
     int err = lmdb_env_identity(v->env, &inode, &birth_ns);
 
@@ -290,7 +291,7 @@ static int recognise(struct vnode *v, const struct vnode_conf *conf,
         what = "its .id file names another id";
     else if (identity_is_copy(conf->data_dir, (struct identity){meta->inode, meta->birth_ns},
                               (struct identity){inode, birth_ns}))
-        what = "its file is a copy";
+        what = copy;
     else if (commits < expected->commits ||
              commits < commits_least(conf->commits, v->partition, meta->id))
         what = "its file was rolled back";
@@ -299,8 +300,9 @@ static int recognise(struct vnode *v, const struct vnode_conf *conf,
     meta->birth_ns = birth_ns;
     if (what == NULL)
         return 0;
-    log_error("vnode %" PRIu32 " is not the one that was last open here (%s): it takes a new id",
-              v->partition, what);
+    log_limited(&limit, what == copy ? LOG_NOTICE : LOG_ERROR,
+                "vnode %" PRIu32 " is not the one that was last open here (%s): it takes a new id",
+                v->partition, what);
     vnode_take_new_id(meta, STANDING_AWAY); /* it may be as old as one likes */
     found->renewed = true;
     return 0;

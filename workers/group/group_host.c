@@ -377,6 +377,7 @@ static void track_key(void *context, struct group_id group, enum data_access kin
  * lost entries has another voter ID too, and waits for the operator. */
 static void recover_copy(struct group_host *h, struct group_id group)
 {
+    enum { LAST_ERA_FOR_COPIES = 48 }; /* the others remain for restores and forced recoveries */
     struct group_status s;
 
     if (ring_node_count(&h->w->view) != 1)
@@ -385,7 +386,10 @@ static void recover_copy(struct group_host *h, struct group_id group)
     if (s.member_count != 1 || s.members[0].voter != s.voter ||
         node_id_equal(&s.members[0].node, &h->w->node_id))
         return;
-    int rc = group_set_force_recover(h->set, group, s.era + 1);
+    if (s.era >= LAST_ERA_FOR_COPIES)
+        log_notice("%s: the copy keeps its era, so it may repeat the original's fencing tokens",
+                   group_name(group).text);
+    int rc = group_set_force_recover(h->set, group, s.era + (s.era < LAST_ERA_FOR_COPIES));
 
     if (rc != 0)
         log_error("%s: the copy cannot start an era: %s", group_name(group).text, err_text(rc));

@@ -75,6 +75,21 @@ def a_damaged_replica_of_a_copy_waits_for_the_operator():
     assert "to apply this plan" in db2.cluster("force-recover", "1")
 
 
+@case
+def copies_of_copies_do_not_use_up_the_eras():
+    plan = re.search(r"commit (\w{16})", db2.cluster("force-recover", "1", "era", "47"))[1]
+    tool(db2, "cluster", "force-recover", "1", "era", "47", "commit", plan)
+    for generation, (original, copy) in enumerate(((db2, db3), (db3, db2), (db2, db3)), 1):
+        before = ids(original)
+        original.stop()
+        copy.wipe()
+        shutil.copytree(original.data, copy.data)
+        equal(call(start(copy).serves(1), 1, "INCR", "generation"), generation)
+        equal("keeps its era" in copy.log(), generation > 1)
+        equal(ids(copy) & before, set())
+        equal(re.findall(r"Z E .*copy.*", copy.log()), [])
+
+
 def swap(other):
     """Renaming keeps the inodes."""
     for old, new in ((db1.data, other + ".swap"), (other, db1.data), (other + ".swap", other)):
