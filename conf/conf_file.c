@@ -471,6 +471,10 @@ int conf_load_user(struct conf *out, const char *path, const struct conf_flags *
         return -ERR_INVAL;
     if (warn != NULL && finish_user_file(&l) != 0)
         return -ERR_INVAL;
+    if (warn != NULL && out->node.port == 0 &&
+        (!out->flags_only || out->node.unixsocket[0] == 0 || out->cluster.seeds.count > 0))
+        return fail(&l, out->line[CONF_node_port],
+                    "port: 0 needs --unixsocket, and a node without a configuration file or seeds");
     if (conf_resolve(out, &blame, reason) != 0 || conf_check(out, &blame, reason) != 0)
         return fail(&l, out->line[blame], "%s: %.300s", conf_key_at(blame)->key, reason);
     if (finish_prefixes(&l) != 0)

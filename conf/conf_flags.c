@@ -104,6 +104,14 @@ static int take_flag(struct conf_flags *f, const char *name, char **words, char 
         len += (size_t)snprintf(value + len, sizeof value - len, " %s", words[used]);
     if (len >= sizeof value)
         return conf_refuse(error, "--%s: the value is too long", name);
+    if (strcmp(name, "daemonize") == 0) {
+        f->daemonize = conf_parse_bool(value) == 1;
+        return conf_parse_bool(value) < 0 ? conf_refuse(error, "--%s takes yes or no", name) : used;
+    }
+    if (strcmp(name, "logfile") == 0 || strcmp(name, "pidfile") == 0) {
+        memcpy(strcmp(name, "logfile") == 0 ? f->logfile : f->pidfile, value, len + 1);
+        return len > strlen(first) ? conf_refuse(error, "--%s takes one value", name) : used;
+    }
     if (conf_redis_knows(name) && (key = conf_redis_flag(name, value, error)) < 0)
         return key == -ERR_NOTFOUND ? used : key;
     if (len > strlen(first) ? !has_type(key, "HOSTS|ENDPOINTS")
@@ -153,7 +161,7 @@ static void imply_defaults(const struct conf_flags *f, struct conf *c)
     for (uint32_t i = 0; i < c->node.bind.count; i++) {
         const char *host = c->node.bind.at[i];
 
-        if (!conf_address_loopback(host) && strcmp(host, "localhost") != 0)
+        if (c->node.port == 0 || (!conf_address_loopback(host) && strcmp(host, "localhost") != 0))
             memcpy(c->cluster.secret, f->random_secret, CONF_SECRET);
         if (conf_address_wildcard(host) && c->node.announce[0] == 0)
             snprintf(c->node.announce, CONF_HOST, "%s", strchr(host, ':') ? "::1" : "127.0.0.1");

@@ -12,6 +12,8 @@ struct conf_flags {
     char name[CONF_KEYS][LIMIT_NAME]; /* as typed, for errors */
     unsigned count;                   /* with those that have no effect */
     char random_secret[CONF_SECRET];
+    char logfile[CONF_VALUE], pidfile[CONF_VALUE]; /* empty: none */
+    bool daemonize;
 };
 
 /* Move the settings from argv to *f, and leave the program's `own` options for getopt_long(). It overwrites secrets

@@ -93,6 +93,7 @@ static const struct rule {
      "primaryuser|protected-mode|rdbchecksum|rdbcompression|supervised|tcp-backlog|"
      "always-show-logo|aof-use-rdb-preamble|enable-debug-command|enable-module-command|"
      "enable-protected-configs|ignore-warnings|maxmemory-samples|set-proc-title|"
+     "repl-diskless-sync|repl-diskless-sync-delay|lazyfree-lazy-eviction|lazyfree-lazy-expire|"
      "stop-writes-on-bgsave-error|syslog-enabled|syslog-facility|syslog-ident",
      NO_KEY, 0, NULL},
 };
@@ -353,7 +354,7 @@ int conf_redis_flag(const char *name, char value[CONF_VALUE], char error[CONF_ER
     /* These get other advice in a redis.conf, which comes from a server in production. */
     static const int keys[] = {CONF_node_data_dir, CONF_security_requirepass,
                                CONF_security_protected_mode};
-    static const char refused[] = "replicaof|slaveof|cluster-enabled|daemonize|tls-port|sentinel|"
+    static const char refused[] = "replicaof|slaveof|cluster-enabled|tls-port|sentinel|"
                                   "user|rename-command|include|loadmodule";
     int found = conf_choice_find("dir|requirepass|protected-mode", name, strlen(name));
     const struct rule *rule = find_rule(name);
@@ -362,8 +363,9 @@ int conf_redis_flag(const char *name, char value[CONF_VALUE], char error[CONF_ER
 
     if (found >= 0)
         return keys[found];
-    if (conf_choice_find(refused, name, strlen(name)) >= 0 && conf_parse_bool(value) != 0)
-        return conf_refuse(error, "--%s is not supported: %s", name, rule->remark ?: "use &");
+    if (conf_choice_find(refused, name, strlen(name)) >= 0 && conf_parse_bool(value) != 0 &&
+        strcasecmp(value, "no one") != 0)
+        return conf_refuse(error, "--%s is not supported: %s", name, rule->remark);
     if (rule->form < FSYNC || (rule->form == FSYNC && strcasecmp(value, "always") == 0)) {
         convert_value(rule->form, value, converted);
         memcpy(value, converted, sizeof converted);

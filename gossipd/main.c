@@ -100,8 +100,7 @@ static void host_refused(void *arg, const char *text)
         split_stop(g);
     upgrade_host_explain_refusal(g, versions, sizeof versions);
     child_status(&g->child, "refused by the cluster: %s", text);
-    child_give_up(&g->child, CHILD_EXIT_REFUSED, "the cluster refuses this node: %s%s", text,
-                  versions);
+    child_give_up(&g->child, CHILD_EXIT_REFUSED, "this node cannot serve: %s%s", text, versions);
 }
 
 /* ---- receiving ---- */

@@ -105,7 +105,7 @@ static const char *remove_stale_socket(const struct sockaddr_un *a)
     return unlink(a->sun_path) == 0 ? NULL : strerror(errno);
 }
 
-/* The clients' Unix socket. The umask gives it its permissions from the first moment. */
+/* The clients' Unix socket. The umask gives it its permissions from the first moment. Without `l`, only free its path. */
 static int open_local(struct listeners *l, const struct conf *c, char *error, size_t error_size)
 {
     struct sockaddr_un a = {.sun_family = AF_UNIX};
@@ -113,6 +113,8 @@ static int open_local(struct listeners *l, const struct conf *c, char *error, si
     _Static_assert(sizeof a.sun_path == sizeof c->node.unixsocket, "the path fits");
     memcpy(a.sun_path, c->node.unixsocket, sizeof a.sun_path);
     const char *why = remove_stale_socket(&a);
+    if (why == NULL && l == NULL)
+        return 0;
     if (why == NULL) {
         mode_t before = umask(~c->node.unixsocketperm & 0777);
 
@@ -175,9 +177,11 @@ static int open_ports(struct listeners *l, const struct conf *c, char *error, si
 
     memset(l, 0xff, sizeof *l); /* every descriptor -1 */
     l->workers = c->node.workers;
-    l->addresses = c->listen.count;
+    l->addresses = c->node.port != 0 ? c->listen.count : 0;
     l->http_addresses = c->http_listen.count;
     l->local_path[0] = 0;
+    if (c->node.unixsocket[0] != 0 && (rc = open_local(NULL, c, error, error_size)) != 0)
+        goto out;
     for (uint32_t at = 0; at < l->addresses; at++)
         if ((rc = open_client_ports(l, c, at, error, error_size)) != 0)
             goto out;

@@ -24,8 +24,8 @@ struct listeners {
     char local_path[CONF_SOCKET_PATH]; /* removed at the end; empty if we did not create it */
 };
 
-/* Bind the ports, and let the kernel choose those that are 0 in *c. It touches no file. 0, or -ERR_* with
- * "address:port: reason" in error; then everything is closed. */
+/* Bind the ports, and check that unixsocket is free. The kernel chooses the internal ports that are 0 in *c.
+ * It creates no file. 0, or -ERR_* with "address:port: reason" in error; then everything is closed. */
 int listeners_open(struct listeners *l, struct conf *c, char *error, size_t error_size);
 /* Then bind the Unix sockets, once the directories are locked. */
 int listeners_open_unix(struct listeners *l, const struct conf *c, char *error, size_t error_size);

@@ -32,6 +32,7 @@
 #include "supervisor/standalone.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <getopt.h>
 #include <signal.h>
 #include <stdio.h>
@@ -55,7 +56,7 @@ static _Noreturn void usage(int status)
             "Usage: clockwised [-c FILE] [-t | -T | --moved | --rolled-back] [--reset-if-left]\n"
             "                  [--KEY VALUE]...\n"
             "       clockwised --reload PID\n"
-            "       clockwised --rescue [-c FILE]\n"
+            "       clockwised --rescue [-c FILE] [--dir DIR]\n"
             "Run one node of a Clockwise cluster in the foreground.\n\n"
             "  -c, --config FILE   read this configuration file\n"
             "                      (default: a single node on 127.0.0.1, port 7379)\n"
@@ -73,13 +74,14 @@ static _Noreturn void usage(int status)
             "      --rescue        print a password that has all rights at the running node\n"
             "                      for 15 minutes; needs root or the node's user\n"
             "  -h, --help          print this help\n"
-            "  -V, --version       print the version\n\n"
+            "  -V, --version       print the version; so does -v\n\n"
             "Every key that -T prints is also a flag, and Redis's names work too. For example:\n"
             "      --port PORT     the port for clients\n"
             "      --dir DIR       the data directory\n"
             "      --profile redis behave like one Redis server\n"
             "      --bind HOST     listen there; any address but the loopback needs\n"
-            "                      --requirepass PASSWORD or --protected-mode no\n\n"
+            "                      --requirepass PASSWORD or --protected-mode no\n"
+            "      --daemonize yes run in the background; see also --pidfile and --logfile\n\n"
             "SIGTERM or SIGINT finishes the requests in flight and stops the node.\n"
             "SIGHUP reloads the configuration, without waiting for the result.\n\n"
             "Exit status: 0 success, 1 failure, 2 wrong usage, 78 wrong configuration.\n");
@@ -107,7 +109,7 @@ static enum mode parse_arguments(int argc, char **argv)
     const char *reload_pid = NULL;
     int option;
 
-    while ((option = getopt_long(argc, argv, "c:tThV", options, NULL)) != -1) {
+    while ((option = getopt_long(argc, argv, "c:tThVv", options, NULL)) != -1) {
         switch (option) {
         case 'c':
             node.config_file = optarg;
@@ -135,6 +137,7 @@ static enum mode parse_arguments(int argc, char **argv)
             break;
         case 'h':
             usage(0);
+        case 'v':
         case 'V':
             printf("clockwised %s\n", CLOCKWISE_VERSION);
             exit(0);
@@ -142,15 +145,14 @@ static enum mode parse_arguments(int argc, char **argv)
             usage(2);
         }
     }
-    if ((rescue || reload_pid != NULL) && flags.count > 0)
-        usage(2);
     if (rescue) {
         if (optind != argc || mode != MODE_RUN || rolled_back || moved || reload_pid != NULL)
             usage(2);
-        exit(rescue_issue(node.config_file));
+        exit(rescue_issue(node.config_file, &flags));
     }
     if (reload_pid != NULL) {
-        if (optind != argc || node.config_file != NULL || mode != MODE_RUN || rolled_back || moved)
+        if (optind != argc || node.config_file != NULL || mode != MODE_RUN || rolled_back ||
+            moved || flags.count > 0)
             usage(2);
         exit(reload_socket_request(reload_pid));
     }
@@ -485,11 +487,39 @@ static int mark_rolled_back(void)
 
 static void log_places(const struct conf *c)
 {
-    for (uint32_t i = 0; i < c->listen.count; i++)
+    if (c->node.unixsocket[0] != 0)
+        log_notice("listening on %s", c->node.unixsocket);
+    for (uint32_t i = 0; i < node.listeners.addresses; i++)
         log_notice(strchr(c->listen.at[i], ':') ? "listening on [%s]:%u" : "listening on %s:%u",
                    c->listen.at[i], c->node.port);
     log_notice("the data is in %s; runtime_dir is %s, and gossip_port is %u", c->node.data_dir,
                c->node.runtime_dir, c->node.gossip_port);
+}
+
+/* As in Redis, a failure is not fatal. ftruncate() refuses /dev/null, which must never be removed. */
+static void write_pidfile(void)
+{
+    int fd = open(flags.pidfile, O_WRONLY | O_CREAT | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, 0600);
+
+    if (fd < 0 || ftruncate(fd, 0) != 0 || dprintf(fd, "%d\n", (int)getpid()) < 0) {
+        log_warn("cannot write the PID file %s: %s", flags.pidfile, strerror(errno));
+        flags.pidfile[0] = 0;
+    }
+    if (fd >= 0)
+        close(fd);
+}
+
+static int clean_up(int status)
+{
+    segment_close(&node.seg.segment);
+    listeners_close(&node.listeners);
+    certificates_remove(&node.conf);
+    runtime_space_remove(&node.conf);
+    log_notice("stopped");
+    close(node.runtime_lock); /* the next start may follow the removal of the PID file at once */
+    close(node.data_lock);
+    unlink(flags.pidfile);
+    return status;
 }
 
 int main(int argc, char **argv)
@@ -535,6 +565,8 @@ int main(int argc, char **argv)
         return CONF_EXIT;
     }
     find_programs();
+    if (flags.daemonize)
+        spawn_daemonize();
     node.started_ms = clock_wall_ms();
     node.loop = loop_new();
     ASSERT(node.loop != NULL);
@@ -544,6 +576,12 @@ int main(int argc, char **argv)
         return 1;
     }
     log_places(&node.conf);
+    if (flags.pidfile[0] != 0)
+        write_pidfile();
+    if (flags.daemonize && flags.logfile[0] == 0)
+        snprintf(flags.logfile, sizeof flags.logfile, "%s/clockwised.log", node.conf.node.data_dir);
+    if (flags.logfile[0] != 0 && spawn_redirect_output(flags.logfile) != 0)
+        return clean_up(1);
     reload_open(&node, adopt_config);
     node.tick_us = node.notified_us = loop_now_us(node.loop);
     tick(NULL);
@@ -551,10 +589,5 @@ int main(int argc, char **argv)
     loop_run(node.loop);
     moved_stop(node.conf.node.data_dir, &plan);
     report_now(&node);
-    segment_close(&node.seg.segment);
-    listeners_close(&node.listeners);
-    certificates_remove(&node.conf);
-    runtime_space_remove(&node.conf);
-    log_notice("stopped");
-    return node.exit_status;
+    return clean_up(node.exit_status);
 }

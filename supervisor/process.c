@@ -389,7 +389,7 @@ void process_died(struct process *p, int wait_status)
     if ((exited == CONF_EXIT && !p->served) || exited == CHILD_EXIT_REFUSED) {
         log_error("%s %s; stopping the node", p->name,
                   exited == CONF_EXIT ? "rejects the configuration or a file that it names"
-                                      : "was rejected by the cluster");
+                                      : "cannot run with this configuration and data");
         n->exit_status = CONF_EXIT;
         set_state(p, NODE_CHILD_STOPPED);
         stages_stop(n);

@@ -9,6 +9,7 @@
 #include "conf/conf.h"
 #include "shm/node_seg.h"
 #include "shm/rescue_file.h"
+#include "supervisor/runtime_space.h"
 
 #include <errno.h>
 #include <glob.h>
@@ -26,6 +27,7 @@
 
 struct search {
     const char *config_file; /* only a node that runs with this file matches; NULL: any does */
+    const struct conf_flags *flags;
     uint32_t matches;
     char dir[PATHS_MAX]; /* of the last match */
     struct node_view view;
@@ -101,10 +103,12 @@ static void search_host(struct search *s, char conf_error[CONF_ERROR])
     char dir[PATHS_MAX];
 
     /* The checks may fail, because this process lacks the node's secrets. The keys are parsed before them. */
-    (void)conf_load(&conf, s->config_file, conf_error);
+    (void)conf_load_user(&conf, s->config_file, s->flags, NULL, conf_error);
     if (conf.node.runtime_dir[0] != 0)
         conf_error[0] = 0;
-    if (conf.line[CONF_node_runtime_dir] != 0 && conf.node.runtime_dir[0] != 0) {
+    if ((conf.flags_only || conf.line[CONF_node_runtime_dir] != 0) &&
+        conf.node.runtime_dir[0] != 0) {
+        runtime_space_choose(&conf);
         s->config_file = NULL;
         examine(s, conf.node.runtime_dir);
         return;
@@ -129,15 +133,15 @@ static bool find_node(struct search *s)
     if (conf_error[0] != 0)
         fprintf(stderr, "%s\n", conf_error);
     if (s->matches > 1)
-        fprintf(stderr, "clockwised: several nodes run on this host: select one with -c FILE, or "
-                        "set RUNTIME_DIRECTORY to its runtime directory\n");
+        fprintf(stderr, "clockwised: several nodes run on this host: select one with -c FILE or "
+                        "--dir DIR, or set RUNTIME_DIRECTORY to its runtime directory\n");
     else if (s->denied[0] != 0)
         fprintf(stderr, "clockwised: cannot read %s: run this as root or as the node's user\n",
                 s->denied);
     else
         fprintf(stderr,
                 "clockwised: found no running node%s%s: start it first. If it runs, set "
-                "RUNTIME_DIRECTORY to its runtime directory, and omit -c\n",
+                "RUNTIME_DIRECTORY to its runtime directory, and give only --rescue\n",
                 file != NULL ? " for " : "", file != NULL ? file : "");
     return false;
 }
@@ -156,7 +160,7 @@ static void print_advice(const struct node_view *view)
             view->name, view->address, view->port, RESCUE_MINUTES);
 }
 
-int rescue_issue(const char *config_file)
+int rescue_issue(const char *config_file, const struct conf_flags *flags)
 {
     static struct search search;
     uint8_t random[RANDOM_BYTES];
@@ -164,6 +168,7 @@ int rescue_issue(const char *config_file)
     struct rescue_file file = {.expires_us = clock_mono_us() + RESCUE_LIFETIME_US};
 
     search.config_file = config_file;
+    search.flags = flags;
     if (!find_node(&search))
         return 1;
     rand_bytes(random, sizeof random);

@@ -3,8 +3,10 @@
 #ifndef CLOCKWISE_SUPERVISOR_RESCUE_H
 #define CLOCKWISE_SUPERVISOR_RESCUE_H
 
-/* Print the password on standard output, and all else on standard error. `config_file` selects the node, and may be NULL.
- * Returns the exit status. Blocks. */
-int rescue_issue(const char *config_file);
+struct conf_flags;
+
+/* Print the password on standard output, and all else on standard error. `config_file`, which may be NULL, and the flags
+ * select the node. Returns the exit status. Blocks. */
+int rescue_issue(const char *config_file, const struct conf_flags *flags);
 
 #endif

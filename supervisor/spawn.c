@@ -4,6 +4,7 @@
 
 #include "base/cpus.h"
 #include "base/err.h"
+#include "base/log.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -12,7 +13,10 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
+#include <sys/wait.h>
 #include <unistd.h>
+
+static int parent_pipe[2] = {-1, -1};
 
 /* Raising the score needs no privilege. Where it fails, the kernel's own choice is good enough. */
 static void adjust_oom_score(int add)
@@ -66,4 +70,42 @@ int spawn_start(const struct spawn *s, pid_t *pid)
     if (*pid == 0)
         run_child(s, parent);
     return *pid > 0 ? 0 : -ERR_LIMIT;
+}
+
+void spawn_daemonize(void)
+{
+    int status = 0;
+    pid_t pid =
+        freopen("/dev/null", "r", stdin) && pipe2(parent_pipe, O_CLOEXEC) == 0 ? fork() : -1;
+
+    close(parent_pipe[pid != 0]);
+    if (pid == 0) {
+        setsid();
+        return;
+    }
+    if (pid > 0 && read(parent_pipe[0], &(char){0}, 1) == 1)
+        _exit(0);
+    log_error("the node has not started: %s", pid < 0 ? strerror(errno) : "see its log");
+    _exit(pid > 0 && waitpid(pid, &status, 0) == pid ? WEXITSTATUS(status) ?: 1 : 1);
+}
+
+void spawn_release_parent(void)
+{
+    if (parent_pipe[1] >= 0 && write(parent_pipe[1], "", 1) == 1)
+        close(parent_pipe[1]);
+}
+
+int spawn_redirect_output(const char *path)
+{
+    int fd = open(path, O_WRONLY | O_CREAT | O_APPEND | O_NOCTTY | O_CLOEXEC, 0600);
+
+    if (fd < 0) {
+        log_error("cannot open the log %s: %s", path, strerror(errno));
+        return -ERR_IO;
+    }
+    log_notice("the log of process %d continues in %s", (int)getpid(), path);
+    dup2(fd, STDOUT_FILENO);
+    dup2(fd, STDERR_FILENO);
+    close(fd);
+    return 0;
 }

@@ -8,6 +8,7 @@
 #include "supervisor/process.h"
 #include "supervisor/report.h"
 #include "supervisor/sd_notify.h"
+#include "supervisor/spawn.h"
 
 #include <inttypes.h>
 #include <signal.h>
@@ -81,6 +82,7 @@ static void node_up(struct node *n)
     sd_notify_send("READY=1\nSTATUS=%s", n->status);
     log_notice("node %s is up on %s:%u: %s", n->conf.node.name, n->conf.listen.at[0],
                n->conf.node.port, n->status);
+    spawn_release_parent();
 }
 
 void stages_advance(struct node *n)

@@ -279,13 +279,13 @@ static const char *contradiction(const struct membership *m, const struct gossip
         return "the ring has another number of partitions than the configuration: correct "
                "[cluster] partitions";
     if (g->db0_linearizable != 0 && !m->conf.db0_linearizable)
-        return "the cluster was bootstrapped with db0_mode = linearizable, which cannot change "
-               "once it has had a key or a second node: correct [cluster] db0_mode or profile, "
-               "or start a new cluster with an empty data_dir";
+        return "the cluster was bootstrapped with db0_mode = linearizable, which cannot change: "
+               "start with --profile redis, or correct [cluster] db0_mode, or start a new cluster "
+               "with an empty data_dir";
     if (g->db0_linearizable == 0 && m->conf.db0_linearizable)
-        return "the cluster was bootstrapped with db0_mode = available, which cannot change "
-               "once it has had a key or a second node: correct [cluster] db0_mode or profile, "
-               "or start a new cluster with an empty data_dir";
+        return "the cluster was bootstrapped with db0_mode = available, which cannot change: "
+               "start with --profile dynamo, or correct [cluster] db0_mode, or start a new cluster "
+               "with an empty data_dir";
     return NULL;
 }
 

@@ -91,7 +91,9 @@ def bad_flags_are_explained_without_their_secrets():
             (["--requirepass", "--port=1"], 2, "needs a value"), (["--save", "--port", 1], 0, "ok"),
             (["--" + "x" * 500], 2, "unknown flag"), (["--port"], 2, "needs a value"), (["--dir", ""], 2, "one value"),
             (["--port", 1, "hunter2"], 2, "one value"), (["--requirepass", "hunter2\nport = 1"], 2, "line break"),
-            (["--user", "a", "on", ">hunter2"], 2, "not supported"), (["--daemonize", "yes"], 2, "not supported"),
+            (["--user", "a", "on", ">hunter2"], 2, "not supported"), (["--daemonize", "maybe"], 2, "yes or no"),
+            (["--replicaof", "no", "one"], 0, "no effect"), (["--replicaof", "db1", 6379], 2, "not supported"),
+            (["--port", 0], 78, "needs --unixsocket"), (["-v"], 0, "clockwised "),
             (["--dir", "x" * 5000], 2, "too long"), (["--port", 70000], 78, "--port: "),
             (["--w", 5], 78, "command line: w: "),
             (["--requirepass", "hunter2" * 30], 78, "longer than"), (["--bind", "0.0.0.0"], 78, "requirepass"),
@@ -135,6 +137,28 @@ def neighbours_do_not_collide_and_what_is_in_use_is_named():
         has(run("--port", PORT, "--dir", "third", status=1), f"127.0.0.1:{PORT}", "in use")
         assert not (HOME / "third").exists()
         has(run("--port", PORT + 2, "--dir", "second", status=1), f"uses the data directory {HOME}/second")
+        equal(first("AUTH", run("--rescue", "--port", PORT).split()[0]), "OK")
+        equal(second("AUTH", run("--rescue", "--dir", "second", XDG_RUNTIME_DIR="/dev/null").split()[0]), "OK")
+        has(run("--rescue", "--dir", "third", status=1), "no running node")
+
+
+@case
+def a_daemon_serves_only_its_unix_socket_and_reports_a_failed_start():
+    words = (*SMALL, "--port", 0, "--unixsocket", "socket", "--daemonize", "yes", "--pidfile", "pid", "--dir", "daemon")
+    run(*words, "--profile", "redis", "--worker-port", PORT)
+    pid = (HOME / "pid").read_text()
+    try:
+        equal(run("-s", "socket", "RPUSH", "jobs", "a", program="redis-cli"), "1\n")
+        has(run("-p", PORT, "PING", program="redis-cli", status=1), "refused")
+        has(run(*words, "--dir", "third", status=1), f"{HOME}/socket", "another process")
+        equal([(HOME / "third").exists(), (HOME / "pid").read_text()], [False, pid])
+    finally:
+        os.kill(int(pid), signal.SIGTERM)
+    eventually("it has stopped", lambda: not (HOME / "pid").exists())
+    has((HOME / "daemon/clockwised.log").read_text(), "stopped")
+    has(run(*words, "--logfile", "missing/log", status=1), "cannot open the log")
+    run(*words, "--logfile", "refusal", status=78)
+    has((HOME / "refusal").read_text(), "start with --profile redis")
 
 
 @case

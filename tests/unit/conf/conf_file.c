@@ -157,15 +157,15 @@ static void unknown_names_are_refused_with_their_line(void **state)
 static void bad_numbers_are_refused(void **state)
 {
     (void)state;
-    refused("[node]\nport = 70000\n", 2, "port: not a number between 1 and 65535: \"70000\"");
-    refused("[node]\nport = 7x\n", 2, "port: not a number between 1 and 65535: \"7x\"");
-    refused("[node]\nport = -1\n", 2, "port: not a number between 1 and 65535: \"-1\"");
-    refused("[node]\nport =\n", 2, "port: not a number between 1 and 65535: \"\"");
+    refused("[node]\nport = 70000\n", 2, "port: not a number between 0 and 65535: \"70000\"");
+    refused("[node]\nport = 7x\n", 2, "port: not a number between 0 and 65535: \"7x\"");
+    refused("[node]\nport = -1\n", 2, "port: not a number between 0 and 65535: \"-1\"");
+    refused("[node]\nport =\n", 2, "port: not a number between 0 and 65535: \"\"");
     refused("[node]\nworkers = 257\n", 2,
             "workers: not a number between 1 and 256, or auto: \"257\"");
     refused("[node]\nworkers = 0\n", 2, "workers: not a number between 1 and 256, or auto: \"0\"");
     refused("[node]\nport = 99999999999999999999\n", 2,
-            "port: not a number between 1 and 65535: \"99999999999999999999\"");
+            "port: not a number between 0 and 65535: \"99999999999999999999\"");
     refused("[storage]\nmap_size = 9999999999gb\n", 2,
             "map_size: not a size between 16mb and 16tb: \"9999999999gb\"");
     refused("[storage]\nflush_age = 10\n", 2,
