@@ -26,6 +26,6 @@ test-differential: programs $(BUILD)/data-driver
 
 .PHONY: record-valkey
 record-valkey: programs $(BUILD)/data-driver
-	@for test in $(VALKEY_TESTS) command_docs; do \
-	  CLOCKWISE_RECORD_VALKEY=1 SHARDS=0 CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/integration/clients/$$test.py || exit 1; \
+	@for test in $(VALKEY_TESTS:%=clients/%) clients/command_docs groups/commands; do \
+	  CLOCKWISE_RECORD_VALKEY=1 SHARDS=0 CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/integration/$$test.py || exit 1; \
 	done

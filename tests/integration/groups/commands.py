@@ -6,11 +6,10 @@ import contextlib
 import os
 import random
 
-import lib_redis_server
-from lib import Cluster, Error, Redis, case, equal, eventually, finish, kill, skip
+from lib import Cluster, Error, Redis, case, equal, eventually, finish, kill
+from lib_valkey import RECORDED_SEED, RECORDS, Redis70
 
 SEED = int(os.environ.get("SEED", 1))
-COMMANDS = int(os.environ.get("COMMANDS", 2000))
 OPTIONS = ["partitions=8", "databases=3", "allow_flush=yes", "request_timeout=15s"]
 
 
@@ -135,28 +134,23 @@ def replies_of(r, protocol, commands):
     return [repr(reply) for reply in r.pipeline(commands, window=50)]
 
 
+def replies_of_redis(port, protocol, commands):
+    with Redis(port) as r:
+        return replies_of(r, protocol, commands)
+
+
+@case
 def transactions_reply_as_in_redis():
-    dice = random.Random(SEED)
-    with lib_redis_server.running() as port:
+    reference = Redis70("transactions", 2000)
+    seed = SEED if reference.version and not RECORDS else RECORDED_SEED
+    dice = random.Random(seed)
+    with reference.running():
         for protocol in (2, 3):
-            commands = [random_command(dice) for _ in range(COMMANDS // 2)]
-            with Redis(port) as theirs, connect(cluster.port(protocol), 2) as ours:
-                pairs = zip(replies_of(ours, protocol, commands), replies_of(theirs, protocol, commands))
+            commands = [random_command(dice) for _ in range(reference.commands // 2)]
+            with connect(cluster.port(protocol), 2) as ours:
+                pairs = zip(replies_of(ours, protocol, commands), reference.ask(replies_of_redis, protocol, commands))
                 for at, (got, want) in enumerate(pairs):
-                    equal(got, want, f"SEED={SEED}, after {commands[max(0, at - 10):at + 1]}:")
-
-
-def redis_7_0_is_installed():
-    if not lib_redis_server.installed():
-        return False
-    with lib_redis_server.running() as port, Redis(port) as r:
-        return r.info("server")["redis_version"].startswith("7.0.")
-
-
-if redis_7_0_is_installed():
-    case(transactions_reply_as_in_redis)
-else:
-    skip("transactions reply as in redis", "redis-server 7.0 is not installed")
+                    equal(got, want, f"SEED={seed}, after {commands[max(0, at - 10):at + 1]}:")
 
 
 @case
