@@ -291,9 +291,9 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
         return coord_put_here(c, asker, place, put);
     case PASSED_ON:
         c->last_coordinator = coordinator_at(r, r->u.forward.at);
-        /* It is kept in case it is refused, unless nobody is next or that would leave others without room. */
+        /* It is kept in case it is refused, unless nobody else could take it or that would leave others without room. */
         r->u.forward.again =
-            (r->u.forward.at + 1 < r->u.forward.count || may_be_blind(put, -ERR_DISKFULL)) &&
+            (r->u.forward.count > 1 || may_be_blind(put, -ERR_DISKFULL)) &&
             coord_kept_blocks(put) <= c->holds.free / 2;
         if (r->u.forward.again)
             coord_keep_put(c, r, &r->u.forward.kept, put);
@@ -340,9 +340,11 @@ static void put_again(struct coord *c, struct request *r, uint8_t from, int stat
         if (passed == PASSED_ON || passed == PASSED_LATER)
             return;
         if (passed == PASSED_NOWHERE) {
-            if (!may_be_blind(&put, status))
+            uint32_t added = r->u.forward.flags & ~put.flags;
+
+            if (added == 0 && !may_be_blind(&put, status))
                 break;
-            r->u.forward.kept.flags |= PUT_FULL_ANYHOW;
+            r->u.forward.kept.flags |= added != 0 ? added : PUT_FULL_ANYHOW;
             r->u.forward.not_here = false;
             from = 0;
             continue;
@@ -523,6 +525,9 @@ void coord_forward_done(struct coord *c, struct request *r, const struct msg *m)
             table_schedule(&c->table, r, coord_forward_due(r));
             return;
         }
+        /* A degraded primary leaves the write to a healthier one, which may refuse it too. */
+        if (done->status == ERR_UNAVAILABLE && !COORD_BUG(NO_LAST_RESORT))
+            r->u.forward.flags |= PUT_LAST_RESORT;
         if (is_refused(done->status) && !COORD_BUG(REFUSAL_IS_FINAL)) {
             put_again(c, r, r->u.forward.at + 1, -(int)done->status);
             return;

@@ -258,7 +258,7 @@ struct forward {
     bool again;        /* a write: `kept` holds it, so that it can be sent once more */
     bool not_here;     /* a write: this worker has tried, and cannot */
     bool held;         /* a write: not sent yet, because candidate `at` owes a sign of life */
-    uint32_t flags;    /* of a read */
+    uint32_t flags;    /* of a read; of a write, those that a further round of candidates adds */
     uint64_t hold_us;  /* a write may be held until then */
     uint64_t hop_us;   /* then it is asked for a sign of life, and a read goes on to the next one */
     struct msg_PUT kept;

@@ -113,6 +113,7 @@ DISTANCE_IGNORED 6 : node .* forwards a read again although all nodes are up
 SLOW_SYNC_IS_SILENCE 6 : writes left .* hints although all nodes are up
 DEGRADED_COORDINATES 6 : at node .* waits for a degraded node
 DEGRADED_AWAITED 40 : at node .* waits for a degraded node
+NO_LAST_RESORT 6 : at node .* failed with UNAVAILABLE
 STALLED_JOURNAL_ACCEPTS 40 : at node .* failed with
 LINK_END_COORDINATES 40 : no order of .* concurrent commands on value .* explains their replies
 COLD_IS_MISSING 6 --cold : an object claims to have seen write .*, which nothing supersedes, and does not have it

@@ -45,6 +45,17 @@ static void check_progress(struct sim *s, unsigned key, unsigned node)
     }
 }
 
+/* Each node knows only of its own slow disk, and no fallback may coordinate. */
+static void check_all_degraded(struct sim *s, unsigned key)
+{
+    s->rule[0].sloppy = false;
+    for (unsigned node = 0; node < s->nodes; node++) {
+        s->node[node].view.members[node].degraded = DEGRADED_DISK;
+        node_publish(s, node);
+    }
+    check_progress(s, key, command_replica(s, key, s->nodes > 3 ? 3 : 0));
+}
+
 void check_degraded(struct sim *s, unsigned key)
 {
     struct detectors *all = detectors_new(s->nodes, s->options.seed);
@@ -91,4 +102,5 @@ void check_degraded(struct sim *s, unsigned key)
     sim_run_until(s, s->now + SEC(2));
     check_progress(s, key, victim);
     detectors_free(all);
+    check_all_degraded(s, key);
 }
