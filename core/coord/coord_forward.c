@@ -292,9 +292,8 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
     case PASSED_ON:
         c->last_coordinator = coordinator_at(r, r->u.forward.at);
         /* It is kept in case it is refused, unless nobody else could take it or that would leave others without room. */
-        r->u.forward.again =
-            (r->u.forward.count > 1 || may_be_blind(put, -ERR_DISKFULL)) &&
-            coord_kept_blocks(put) <= c->holds.free / 2;
+        r->u.forward.again = (r->u.forward.count > 1 || may_be_blind(put, -ERR_DISKFULL)) &&
+                             coord_kept_blocks(put) <= c->holds.free / 2;
         if (r->u.forward.again)
             coord_keep_put(c, r, &r->u.forward.kept, put);
         if (COORD_BUG(FORWARD_RESENT))

@@ -9,6 +9,7 @@
 #define EXCUSES(X)                                                                                 \
     X(LATE_VALUE, "values", "a sibling came from behind the tombstone horizon")                    \
     X(LATE_WRITE, "acknowledged writes", "lost, because no primary had them within hint_age")      \
+    X(REMOVED_WRITE, "acknowledged writes", "lost with a force-removed data centre")               \
     X(LATE_REPLY, "replies", "late, because a job of their key made progress")                     \
     X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \
     X(NO_QUORUM, "failed requests", "no quorum was known to be healthy")                           \

@@ -580,8 +580,6 @@ static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct h
     const struct key *key = &s->key[k];
     uint64_t begun = 0; /* stays 0 if the key has been purged */
 
-    if (s->dcs != NULL && dc_has_lost(s, &key->event[e]))
-        return true;
     for (unsigned i = 0; i < key->event_count; i++)
         if (bits_has(&key_of(s, k)->beginnings, i) && bits_has(&final->events, i) &&
             key->event[i].time > begun)
@@ -622,6 +620,8 @@ static void check_final(struct sim *s, unsigned k)
         bool lost = !bits_has(&h.events, e) && !bits_has(&buried, e);
 
         if (s->write[key->event[e].write].acked &&
+            !(s->dcs != NULL &&
+              excuse_if(EXCUSE_REMOVED_WRITE, lost && dc_has_lost(s, &key->event[e]))) &&
             !excuse_if(EXCUSE_LATE_WRITE, lost && may_be_dropped(s, k, e, &h)) && lost)
             sim_fail(s, "%s: acknowledged write %u is no part of the final state", key->name,
                      key->event[e].write);
