@@ -5,8 +5,10 @@
 #include "base/hash.h"
 #include "core/protocol.h"
 #include "core/ring/claim.h"
+#include "tests/sim/excuse.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
+#include "tests/sim/repair.h"
 
 #include <stdlib.h>
 
@@ -212,6 +214,25 @@ static void list_hints(struct sim *s)
                            worker_of_key(s, n, k), target, s->key[k].name, s->key[k].partition);
 }
 
+/* A stale fallback hands its data over by anti-entropy, and lets its hints expire. A hint that it stored while its clock was ahead
+ * expires late (docs/limits.md). */
+static unsigned count_future_hints(const struct sim *s)
+{
+    unsigned count = 0;
+
+    for (unsigned n = 0; n < s->nodes; n++) {
+        const struct disk *d = &s->node[n].disk;
+
+        for (unsigned k = 0; s->node[n].up && k < s->rows; k++)
+            for (unsigned target = 0; target < s->nodes; target++)
+                count += image_has_hint(&d->live, target, k) &&
+                         d->hint_ms[k][target] > node_wall_ms(s, n) &&
+                         d->vnode[s->key[k].partition].standing == STANDING_AWAY &&
+                         !repair_is_primary(s, n, s->key[k].partition);
+    }
+    return count;
+}
+
 static void drain_hints(struct sim *s)
 {
     for (int second = 0;; second++) {
@@ -219,7 +240,8 @@ static void drain_hints(struct sim *s)
 
         for (unsigned n = 0; n < s->nodes; n++)
             left += s->node[n].up ? disk_hints(s, n) : 0;
-        if (left == 0)
+        if (left == 0 ||
+            (second == 60 && excuse_if(EXCUSE_FUTURE_HINT, left == count_future_hints(s))))
             return;
         if (second == 60 && s->options.log)
             list_hints(s);
