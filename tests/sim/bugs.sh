@@ -129,7 +129,7 @@ INCREMENT_ASSIGNS 6 : no order of .* requests explains their replies and
 ADD_KEEPS_OLD_DOT 40 : has .*, and its history gives
 OLDER_VALUE_SHOWN 40 : has .*, and its history gives
 DELETE_TAKES_UNSEEN_SET 40 : has .*, and its history gives
-HIDDEN_TYPE_STAYS 300 : and its history gives|explains their replies
+HIDDEN_TYPE_STAYS 300@413 : and its history gives|explains their replies
 PRUNED_EARLY 6 : has .*, and its history gives
 EXPIRY_TAKES_LATER_WRITES 40 : has .*, and its history gives
 FIRST_UPDATE_HURRIES 6 : no order of .* requests explains their replies and
