@@ -436,6 +436,9 @@ void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
         return;
     if (same ? knows_leader(f) : m->era < f->era || (m->era == f->era && m->term < f->term))
         return;
+    /* A new era may have lower terms. With the old term, the leader would rule out that it has evicted the request's outcome. */
+    for (uint64_t number = f->floor; m->term < f->term && number < f->fresh; number++)
+        pending_at(f, number)->first_term = min_u64(pending_at(f, number)->first_term, m->term);
     f->era = m->era;
     f->term = m->term;
     f->peer = from;
