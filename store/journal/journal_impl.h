@@ -51,7 +51,8 @@ struct journal_share {
     _Atomic bool allowed;
 
     /* Guarded by the lock. */
-    struct buf written; /* since the last sync began, unless `needs_direct` */
+    size_t written_bytes; /* since the last sync began */
+    struct buf written; /* those bytes, while the node has a commit log and unless `needs_direct` */
     bool needs_direct;
 
     /* The journal thread alone. */

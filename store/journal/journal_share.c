@@ -9,13 +9,19 @@ void journal_allow_commit_log(struct journal *j, bool allowed)
     j->share.allowed = allowed;
 }
 
+static bool has_commit_log(const struct journal_share *s)
+{
+    return s->client.area != NULL && s->client.area->open_file != 0;
+}
+
 void journal_share_note_write(struct journal *j, struct slice records)
 {
     struct journal_share *s = &j->share;
 
-    s->needs_direct = s->needs_direct || !s->allowed ||
-                      COMMIT_WRITE_HEAD + buf_len(&s->written) + records.len > COMMIT_WRITE_MAX ||
-                      buf_append(&s->written, records.data, records.len) != 0;
+    s->written_bytes += records.len;
+    s->needs_direct =
+        s->needs_direct || !s->allowed || COMMIT_WRITE_HEAD + s->written_bytes > COMMIT_WRITE_MAX ||
+        (has_commit_log(s) && buf_append(&s->written, records.data, records.len) != 0);
 }
 
 static bool must_leave(const struct journal *j)
@@ -38,13 +44,15 @@ void journal_share_begin(struct journal *j)
 {
     struct journal_share *s = &j->share;
     const struct slice copy = buf_slice(&s->written);
+    bool is_whole = copy.len == s->written_bytes;
 
     commit_client_count_sync(&s->client, 1);
     s->leaves = must_leave(j);
     s->bytes = 0;
-    if (copy.len > 0 && !s->needs_direct && !s->leaves && !j->stopping &&
-        j->last_sync_us >= s->retry_us && !journal_share_needs_checkpoint(j) &&
-        commit_client_shares(&s->client, true)) {
+    /* Without a commit log, commit_client_shares() asks for one. */
+    if (s->written_bytes > 0 && (is_whole || !has_commit_log(s)) && !s->needs_direct &&
+        !s->leaves && !j->stopping && j->last_sync_us >= s->retry_us &&
+        !journal_share_needs_checkpoint(j) && commit_client_shares(&s->client, true) && is_whole) {
         s->joins = s->member == 0;
         if (s->joins)
             s->member = ++s->client.area->last_member;
@@ -56,6 +64,7 @@ void journal_share_begin(struct journal *j)
         s->bytes = commit_file_encode(s->client.file, &w, &copy, 1, s->client.buffer);
     }
     buf_clear(&s->written);
+    s->written_bytes = 0;
     s->needs_direct = false;
 }
 
