@@ -236,7 +236,7 @@ static uint64_t take_fixed(struct reader *r)
     return bytes.len > 0 ? load_le64(bytes.data) : 0;
 }
 
-static uint64_t take_number(struct reader *r)
+static inline uint64_t take_number(struct reader *r)
 {
     uint64_t n;
     const uint8_t *next = varint_load(r->p, r->end, &n);
