@@ -438,7 +438,7 @@ void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
         return;
     /* A new era may have lower terms. With the old term, the leader would rule out that it has evicted the request's outcome. */
     for (uint64_t number = f->floor; m->term < f->term && number < f->fresh; number++)
-        pending_at(f, number)->first_term = min_u64(pending_at(f, number)->first_term, m->term);
+        pending_at(f, number)->first_term = group_min(pending_at(f, number)->first_term, m->term);
     f->era = m->era;
     f->term = m->term;
     f->peer = from;
