@@ -6,8 +6,10 @@
 #include "base/log.h"
 #include "core/limits.h"
 #include "store/fs/boot.h"
+#include "store/fs/commits.h"
 #include "store/fs/file.h"
 #include "store/fs/identity.h"
+#include "store/group/group_store.h"
 #include "store/journal/journal_read.h"
 #include "supervisor/node_id.h"
 
@@ -73,13 +75,28 @@ static struct origin read_origin(const char *data_dir)
     return origin;
 }
 
+/* A restore over the existing files keeps their inodes. But each run replaces the commits file, which records its own. */
+static bool commits_are_restored(const char *data_dir)
+{
+    struct commits_journal journal = {0};
+    struct commits *commits;
+    char path[FILE_PATH];
+
+    file_path(path, "%s/journal/0", data_dir);
+    if (commits_open(&commits, LIMIT_PARTITIONS) == 0) {
+        (void)commits_load(commits, data_dir, path, &journal);
+        commits_close(commits);
+    }
+    return journal.copy;
+}
+
 bool moved_is_new_copy(const char *data_dir)
 {
     enum identity_adoption adoption;
     struct origin origin = read_origin(data_dir);
 
-    return origin.copy && !origin.rolled_back &&
-           identity_check(data_dir, &adoption) == IDENTITY_OTHER_FILE;
+    return !origin.rolled_back && identity_check(data_dir, &adoption) == IDENTITY_OTHER_FILE &&
+           (origin.copy || commits_are_restored(data_dir));
 }
 
 /* A worker closes its journal after its Raft replicas, so the journals speak for those too. */
@@ -188,6 +205,8 @@ static int update_identity(const char *data_dir)
                  data_dir);
         adoption = IDENTITY_CLEAN_COPY;
     }
+    if (!origin.copy && moved_is_new_copy(data_dir) && group_store_renew_voters(data_dir) != 0)
+        return -ERR_IO; /* the replicas cannot tell that their files were overwritten */
     int rc = identity_save(data_dir, adoption);
 
     if (rc != 0) /* a node must start on a full disk */

@@ -99,7 +99,8 @@ def a_disk_that_was_rolled_back_needs_a_full_copy() -> None:
     write(PORT, PLAIN, [("SET", "lost", 1)])
     add_point()
     node.run("stop", 1)
-    shutil.copytree(path("snapshot"), node.data_dir(1), dirs_exist_ok=True)
+    # A rewritten node-id would reveal the rollback to the node.
+    shutil.copytree(path("snapshot"), node.data_dir(1), dirs_exist_ok=True, ignore=shutil.ignore_patterns("node-id"))
     node.run("start", 1)
     for i in range(20):
         write(PORT, PLAIN, [("SET", f"other:{i}", i)])

@@ -152,4 +152,24 @@ def a_copy_from_after_the_growth_stays_a_member_and_loses_its_votes():
     db1.logs("takes a new voter id")
 
 
+@case
+def a_restore_over_the_existing_files_loses_its_votes_too():
+    def keeps_node_id(members):
+        db2.stop()
+        backup = shutil.copytree(db2.data, db2.data + ".backup")
+        before = start(db2).serves(members).info()["node_id"]
+        db2.stop()
+        shutil.copytree(backup, db2.data, dirs_exist_ok=True)
+        shutil.rmtree(backup)
+        return start(db2).serves(members).info()["node_id"] == before
+
+    db1.stop()
+    assert keeps_node_id(3)
+    db2.logs("takes a new voter id")
+    wipe_all(nodes)
+    call(start(db2).serves(1), 1, "SET", "key", "kept")
+    assert not keeps_node_id(1)
+    equal(call(db2, 1, "GET", "key"), b"kept")
+
+
 finish()
