@@ -79,6 +79,17 @@ def flags_choose_the_port_and_lift_the_password():
 
 
 @case
+def the_ci_service_of_the_manual_serves_without_a_password():
+    job = yaml.safe_load(source("docs/install.md").split("```yaml")[1].split("```")[0])
+    service = job["jobs"]["test"]["services"]["redis"]
+    node = Container("service", new_address("service"), service["env"])
+    eventually("the node is healthy", lambda: is_healthy("service"))
+    with Redis(int(service["ports"][0].split(":")[1]), host=addresses["service"]) as r:
+        equal(r("RPUSH", "jobs", "a"), 1)
+    equal(node.stop(30), 0)
+
+
+@case
 def any_user_runs_a_node_that_stays_healthy_after_its_password_has_changed():
     other = Container("other", new_address("other"), {"CLOCKWISE_PASSWORD": DOT_ENV["CLOCKWISE_PASSWORD"]},
                       ["--user=1000650000:0", "--read-only"])
