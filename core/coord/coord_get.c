@@ -277,7 +277,13 @@ static int repair(struct coord *c, struct request *r, const struct get_action *a
         r->repair[a->target] = ++c->repairs; /* the answer to an earlier repair must not count */
     if (rc != 0)
         return rc == -ERR_COLD ? defer_action(c, r, a) : rc;
-    if (c->object.len == 0)
+    /* The own replica may have purged the object since the read began. A blocking read still holds what it will show. */
+    if (c->object.len == 0 && a->full && r->context.len > 0) {
+        buf_clear(c->scratch_b);
+        c->object = hold_bytes(&c->holds, &r->context, c->scratch_b);
+        c->object_of = 0;
+    }
+    if (c->object.len == 0 || object_is_summary(c->object))
         return -ERR_NOTFOUND;
     coord_count(c, COORD_READ_REPAIR, !whole);
     m.u.MERGE.object = c->object;

@@ -112,9 +112,30 @@ static void an_acknowledgement_that_comes_twice_is_none_of_a_later_repair(void *
     kit_free(k);
 }
 
+static void a_read_outlasts_the_purge_of_its_key(void **state)
+{
+    struct kit *k = kit_new(3, 1, rule, views, 2);
+    struct kit_node *reader = kit_owner(k, 0, 0);
+    struct slice key = slice_str(k->keys[0]);
+
+    (void)state;
+    assert_int_equal(kit_put(k, reader, 0, (struct msg_PUT){.key = key, .op = PUT_DELETE}), 0);
+    kit_settle(k);
+    assert_true(reader->records[0].bytes.len > 0);
+    assert_int_equal(kit_get(k, reader, 1, (struct msg_GET){.key = key}), 0);
+    for (uint16_t i = 0; i < 3; i++) {
+        kit_owner(k, i, 0)->load_error = -ERR_NOTFOUND;
+        kit_owner(k, i, 0)->horizon_ms = k->wall_ms;
+    }
+    kit_settle(k);
+    assert_true(k->replies[1].count == 1 && k->replies[1].status == 0);
+    kit_free(k);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_read_outlasts_the_purge_of_its_key),
         cmocka_unit_test(a_replica_tells_what_it_has_once_that_is_on_disk),
         cmocka_unit_test(an_acknowledgement_that_comes_twice_is_none_of_a_later_repair),
     };
