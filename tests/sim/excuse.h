@@ -17,6 +17,7 @@
     X(RING_CHANGE, "failed requests", "the key's replicas were changing")                          \
     X(AT_LIMIT, "failed requests", "a queue was full, or the key had too many siblings")           \
     X(FUTURE_HINT, "stalled handoffs", "a stale fallback had stored hints with its clock ahead")   \
+    X(EVICTED_REPAIR, "missed read repairs", "the reader had a tiny cache of deltas")              \
     X(NO_PAGES, "blocking reads", "fewer than R replicas could store the pages")                   \
     X(GROUP_FAILURE, "requests to groups", "they failed during faults")
 

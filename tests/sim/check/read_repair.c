@@ -2,6 +2,8 @@
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
+#include "core/coord/coord_delta.h"
+#include "tests/sim/excuse.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>
@@ -32,6 +34,16 @@ bool oracle_is_away(const struct sim *s, unsigned node, unsigned k)
                            &horizon_ms) == STANDING_AWAY;
 }
 
+/* If the replica refuses a repair's delta, the reader takes the whole object from its cache. Some simulated caches are so small that
+ * they evict it within that round trip. */
+static bool may_have_evicted(const struct sim *s, const struct stale *stale)
+{
+    const struct delta_cache *d = coord_delta_cache(
+        s->node[stale->reader].worker[worker_of_key(s, stale->reader, stale->key)].coord);
+
+    return s->mergeable && d->enabled && d->conf.memory_bytes < (size_t)4 * DELTA_LEAST_BYTES;
+}
+
 static void check_repaired(struct sim *s, const struct event *e)
 {
     struct stale *stale = e->p;
@@ -47,7 +59,8 @@ static void check_repaired(struct sim *s, const struct event *e)
         !oracle_is_away(s, stale->replica, stale->key) &&
         !pages_are_missing(s, stale->reader, stale->key) &&
         !check_buried(s, stale->key, stale->whole) &&
-        !oracle_covers(s, stale->key, stale->whole, image->object[stale->key]))
+        !oracle_covers(s, stale->key, stale->whole, image->object[stale->key]) &&
+        !excuse_if(EXCUSE_EVICTED_REPAIR, may_have_evicted(s, stale)))
         sim_fail(s, "%s: a read by node %u has found node %u stale and has not repaired it",
                  s->key[stale->key].name, stale->reader, stale->replica);
     free(stale->whole);
