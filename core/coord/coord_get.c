@@ -31,7 +31,7 @@ static void keep_shown(struct coord *c, struct request *r, struct slice object)
 }
 
 static void start(struct coord *c, struct request *r, const struct get_setup *setup,
-                  const struct place *p, int local, bool marked)
+                  const struct place *p, int local, uint64_t refused_time)
 {
     uint64_t digest = 0;
     bool durable = c->last_lsn <= c->acks.done, readable = local == 0 || local == -ERR_NOTFOUND;
@@ -48,7 +48,7 @@ static void start(struct coord *c, struct request *r, const struct get_setup *se
     r->deadline_us = setup->deadline_us;
     get_init(&r->u.get, setup, readable, digest, durable);
     r->u.get.live.responsive = ~setup->suspects;
-    r->u.get.marked = marked;
+    r->u.get.marked = refused_time > (local == 0 ? c->mine.causal.time : 0);
     r->u.get.behind = large_is_behind(c->large, &p->pos);
     /* The summary is the reply, unless another replica's object is merged in. */
     if (local == 0 && r->wants_summary && object_is_summary(c->mine.encoded))
@@ -122,10 +122,10 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     struct slice object = slice_of(NULL, 0);
     struct request *r;
     bool primary = place->self < place->n;
-    int rc = load_own(c, place, get, &object);
-    int marked = rc == -ERR_NOTFOUND && !primary ? coord_receipt_is_marked(c, place) : 0;
+    uint64_t refused_time = 0;
+    int rc = primary ? 0 : coord_receipt_load_marker(c, place, &refused_time);
 
-    rc = marked < 0 ? marked : rc;
+    rc = rc != 0 ? rc : load_own(c, place, get, &object);
     if (rc == -ERR_COLD)
         return coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_GET, .get = *get},
                                 deadline_us);
@@ -186,7 +186,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     setup.hedge_us = 1000ull * c->conf.hedge_min_ms;
     if (c->latency.p99_us > setup.hedge_us)
         setup.hedge_us = c->latency.p99_us;
-    start(c, r, &setup, place, rc, marked == 1);
+    start(c, r, &setup, place, rc, refused_time);
     return 0;
 }
 
@@ -312,14 +312,17 @@ void coord_get_repair_whole(struct coord *c, struct request *r, uint8_t target)
         coord_get_event(c, r, (struct get_event){.kind = GET_ON_FAIL, .target = target});
 }
 
+static bool is_live(struct coord *c, struct slice object)
+{
+    return object.len > 0 && object_summary_open_either(&c->found, object) == 0 &&
+           object_winner(&c->found, c->wall_ms, &(struct sibling){0}, NULL);
+}
+
 static void tell(struct coord *c, struct request *r, const struct get_action *a)
 {
     struct coord_reply reply = {.need = a->need, .got = a->got};
 
-    if (a->ok && r->u.get.marked && r->u.get.whole == 0 && !get_heard_primary(&r->u.get)) {
-        reply = (struct coord_reply){.status = -ERR_NOPRIMARIES, .need = 1};
-        coord_count(c, COORD_NOQUORUM, 1);
-    } else if (a->ok && r->context.len > 0 && r->old.len == 0) {
+    if (a->ok && r->context.len > 0 && r->old.len == 0) {
         buf_clear(c->scratch_b);
         reply.object = hold_bytes(&c->holds, &r->context, c->scratch_b);
         reply.status = reply.object.len > 0 ? 0 : -ERR_NOMEM;
@@ -334,6 +337,11 @@ static void tell(struct coord *c, struct request *r, const struct get_action *a)
         coord_count(c, COORD_NOQUORUM, 1);
         if (c->now_us >= r->deadline_us)
             coord_count(c, COORD_TIMEOUT, 1);
+    }
+    if (r->u.get.marked && reply.status == 0 && !get_heard_primary(&r->u.get) &&
+        !is_live(c, reply.object)) {
+        reply = (struct coord_reply){.status = -ERR_NOPRIMARIES, .need = 1};
+        coord_count(c, COORD_NOQUORUM, 1);
     }
     if (r->asker.before_write)
         coord_rmw_note_read(c, r);

@@ -178,6 +178,7 @@ struct rmw {
     int status;
     uint8_t need, got;
     bool heard_primary;
+    bool marked; /* as in struct get */
     bool found;  /* some replica has an object */
     bool exists; /* and a plain read would return a value */
 };

@@ -127,25 +127,31 @@ static bool uses_markers(const struct coord *c, const struct place *place)
 
 int coord_receipt_mark(struct coord *c, const struct place *place)
 {
+    uint8_t room[RECEIPT_BYTES];
     struct sibling s;
+    struct row row;
 
     if (!uses_markers(c, place) || !object_winner(&c->theirs, c->wall_ms, &s, NULL) ||
         COORD_BUG(FALLBACK_SAYS_EMPTY))
         return 0;
-    c->forgotten[0] = (struct request_id){
+    const struct request_id refused = {
         .id = RECEIPT_MARKER_ID, .dot = c->theirs.first.dot, .time = c->theirs.first.time};
-    c->forgotten_count = 1;
-    return coord_receipt_keep(c, place->partition, &place->pos, false);
+    int rc = load(c, place->partition, &place->pos, RECEIPT_MARKER_ID, &row);
+
+    if (rc == -ERR_NOTFOUND || (rc == 0 && c->receipt.causal.time < refused.time))
+        rc = store(c, place->partition, &row.pos, receipt_encode(row.key, &refused, room));
+    return rc == -ERR_DISKFULL ? 0 : rc;
 }
 
-int coord_receipt_is_marked(struct coord *c, const struct place *place)
+int coord_receipt_load_marker(struct coord *c, const struct place *place, uint64_t *time)
 {
     struct row row;
     int rc = uses_markers(c, place)
                  ? load(c, place->partition, &place->pos, RECEIPT_MARKER_ID, &row)
                  : -ERR_NOTFOUND;
 
-    return rc == -ERR_NOTFOUND ? 0 : rc == 0 ? 1 : rc;
+    *time = rc == 0 ? c->receipt.causal.time : 0;
+    return rc == -ERR_NOTFOUND ? 0 : rc;
 }
 
 /* ---- Siblings that are void. */

@@ -39,7 +39,7 @@ int coord_receipt_send(struct coord *c, const struct asker *to, const struct pla
 /* If this vnode is a fallback, keep a marker (object_patch.h) for c->theirs. Errors as of coord_receipt_keep(). */
 int coord_receipt_mark(struct coord *c, const struct place *place);
 
-/* Returns 1 if this vnode is a fallback with a marker for the key, 0, or an error of the store. */
-int coord_receipt_is_marked(struct coord *c, const struct place *place);
+/* The time of the newest write that this fallback has refused for lack of pages, or 0. Returns an error of the store. */
+int coord_receipt_load_marker(struct coord *c, const struct place *place, uint64_t *time);
 
 #endif

@@ -369,19 +369,22 @@ static int read_own(struct coord *c, const struct asker *asker, const struct msg
         out->status = -LARGE_LACKS_WRITE;
     if (m->request_id != 0 && (rc = coord_receipt_send(c, asker, &place, m->request_id)) != 0)
         return rc;
+    uint64_t refused_time;
+
+    if ((rc = coord_receipt_load_marker(c, &place, &refused_time)) != 0)
+        return rc;
     rc = m->flags & READ_SUMMARY ? coord_cold_load_summary(c, &place, m->key, &object)
                                  : coord_cold_load(c, place.partition, &place.pos, m->key, &object);
     if (rc == -ERR_NOTFOUND && coord_is_outsider(c, &place, m->epoch))
         return -ERR_STALE;
     if (rc == -ERR_NOTFOUND && standing == STANDING_MISSING && place.self < place.n)
         return -ERR_NOTWHOLE;
-    if (rc == -ERR_NOTFOUND) {
-        if ((rc = coord_receipt_is_marked(c, &place)) == 1)
-            out->status = -LARGE_LACKS_PAGES;
-        return rc < 0 ? rc : 0;
-    }
     if (rc == 0)
         rc = object_summary_open_either(&c->mine, object);
+    if (refused_time > (rc == 0 ? c->mine.causal.time : 0))
+        out->status = -LARGE_LACKS_PAGES;
+    if (rc == -ERR_NOTFOUND)
+        return 0;
     if (rc == -ERR_CORRUPT)
         coord_count(c, COORD_LOCAL_CORRUPT, 1);
     if (rc != 0)

@@ -100,6 +100,7 @@ void coord_rmw_note_read(struct coord *c, const struct request *read)
     if (r == NULL)
         return;
     ASSERT(r->kind == REQUEST_RMW && read->kind == REQUEST_GET);
+    r->u.rmw.marked = read->u.get.marked;
     r->u.rmw.heard_primary = get_heard_primary(&read->u.get);
     r->u.rmw.confirmed = read->confirmed;
     r->u.rmw.merge_error = read->merge_error;
@@ -131,11 +132,12 @@ void coord_rmw_read_done(struct coord *c, uint64_t id, const struct coord_reply 
 
 /* May the write go by the coordinator's own replica, although the read has failed? Only where the configuration prefers
  * writes to reads, and never if the client is to get the old value or an old value would be written again. */
-static bool goes_unread(const struct place *place, const struct msg_PUT *put)
+static bool goes_unread(const struct place *place, const struct rmw *rmw, const struct msg_PUT *put)
 {
     return !depends_on_old(put) ||
            (put->op != PUT_EXPIRE && (put->flags & (PUT_RETURN_OLD | PUT_WITH_READS)) == 0 &&
-            place->rule->sloppy && place->rule->w < place->rule->r);
+            place->rule->sloppy && place->rule->w < place->rule->r &&
+            (!rmw->marked || rmw->heard_primary));
 }
 
 /* Is the request settled without a write? *reply is then its answer. */
@@ -144,7 +146,7 @@ static bool is_settled(const struct place *place, const struct rmw *rmw, const s
 {
     *reply = (struct coord_reply){
         .status = rmw->status, .need = rmw->need, .got = rmw->got, .flags = PUT_UNHEARD};
-    if (rmw->status != 0 && !goes_unread(place, put))
+    if (rmw->status != 0 && !goes_unread(place, rmw, put))
         return true;
     /* Fallbacks that never had the key cannot tell that there is nothing to delete or to expire. */
     if (!rmw->found && !rmw->heard_primary && put->op != PUT_SET && put->op != PUT_UPDATE &&

@@ -4,8 +4,8 @@ from lib import Cluster, case, equal, eventually, finish
 from lib_failover import counter
 from lib_paged import OPTIONS, PAGED, await_agreement, await_replies, fill, member, primaries
 
-SMALL, LARGE = "{key}small", "{key}large"
-cluster = Cluster(nodes=5, workers=1, options=OPTIONS)
+SMALL, LARGE, REUSED = "{key}small", "{key}large", "{key}reused"
+cluster = Cluster(nodes=5, workers=1, options=(*OPTIONS, f'prefix "{LARGE}".w=1'))
 owners = list(primaries(cluster.redis(1), SMALL))
 fallbacks = [k for k in range(1, 6) if k not in owners]
 
@@ -14,10 +14,21 @@ fallbacks = [k for k in range(1, 6) if k not in owners]
 def fallbacks_serve_a_collection_of_up_to_2_mib() -> None:
     with cluster.redis(owners[0]) as r:
         fill(r, "SADD", SMALL)
-        r("HSET", LARGE, *(word for i in range(PAGED) for word in (member(i), "v" * 8000)))
+        fields = [word for i in range(PAGED) for word in (member(i), "v" * 8000)]
+        r("HSET", LARGE, *fields)
         await_agreement(r, SMALL, LARGE)
-        for k in owners[1:]:
+        cluster.run("kill", owners[2])
+        r("SET", REUSED, 1)
+        r("DEL", REUSED)
+        r("CW.PUT", "{key}barrier", 1, "W", 3)  # a fallback has the tombstone, and misses the new key
+        for k in fallbacks:
             cluster.run("kill", k)
+        r("HSET", REUSED, *fields)
+        r("HSET", REUSED, "host", 1)
+        for k in fallbacks:
+            cluster.run("start", k)
+        eventually("a fallback is back", lambda: r("CW.GET", "{key}barrier", "R", 3))
+        cluster.run("kill", owners[1])
 
         def is_copied() -> bool:
             patches = counter(cluster, owners[0], "collection_patches_sent")
@@ -25,7 +36,9 @@ def fallbacks_serve_a_collection_of_up_to_2_mib() -> None:
             return bool(counter(cluster, owners[0], "collection_patches_sent") == patches)
 
         eventually("a fallback takes a write without a patch", is_copied)
-        r("HSET", LARGE, "guest", 1)
+        for _ in range(3):  # the writes with W=2 wait for the fallbacks
+            r("HSET", LARGE, "guest", 1)
+            r("HINCRBY", REUSED, "guest", 1)
     cluster.run("kill", owners[0])
     with cluster.redis(fallbacks[0]) as r:
         await_replies(r, [("SCARD", SMALL)], [PAGED + 1])
@@ -36,7 +49,7 @@ def fallbacks_serve_a_collection_of_up_to_2_mib() -> None:
 def they_never_report_a_larger_one_as_empty() -> None:
     for k in fallbacks:
         with cluster.redis(k) as r:
-            for reply in r.pipeline([("HLEN", LARGE), ("EXISTS", LARGE), ("HDEL", LARGE, "guest")]):
+            for reply in r.pipeline([("HLEN", LARGE), ("EXISTS", LARGE), ("HDEL", LARGE, "guest"), ("HLEN", REUSED)]):
                 assert str(reply).startswith("NOQUORUM need PR=1"), reply
             equal(r("HLEN", "{key}absent"), 0)
 
