@@ -446,8 +446,8 @@ static struct sim *run_chaos(const struct sim_options *options, bool mergeable)
     sim_check_quiet(s);
     drain_hints(s);
     check_repaired_by_itself(s);
-    /* With wrong clocks, that has not waited for expired collections. Their purge reaches one replica after the other. */
-    s->purges_paused = mergeable && s->wrong_clocks;
+    /* That has not waited for all expired collections. Their purge reaches one replica after the other. */
+    s->purges_paused = mergeable;
     if (s->ring == NULL && !s->options.early) /* a power cut takes what hints have brought */
         oracle_converged(s, !s->repair);
     read_all(s);

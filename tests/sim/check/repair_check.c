@@ -385,6 +385,7 @@ void check_repaired_by_itself(struct sim *s)
     if (s->moved != moved)
         sim_fail(s, "%llu objects are moved although all replicas are equal",
                  (unsigned long long)(s->moved - moved));
+    check_wait_until_none(s, difference, 2 * cycle + SEC(4)); /* a purge may have begun */
 }
 
 /* --- scenes --- */
