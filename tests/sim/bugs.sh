@@ -38,7 +38,7 @@ FAULTY_NOT_TOLD 80 : partitions are left where they do not belong
 STRICT_COUNTS_FALLBACKS 40 : node .* reads a list in which only .* of .* have write
 DELETE_FORGETS 40 : an object claims to have seen write .*, which nothing supersedes, and does not have it
 STAMPED_BY_CLOCK 6 : write .* is stamped no later than write .*, which it supersedes
-NO_WITNESS 100 : node .* does not notice that its vnode of partition .* has been restored
+NO_WITNESS 100@132 : node .* does not notice that its vnode of partition .* has been restored
 DOT_REUSED 6 : dot \(.*\) was issued twice
 CORRUPT_IS_MISSING 150 : an object claims to have seen write|was issued twice
 HINT_OF_CHANGED 40 : node .* removes its hint for node .*, which does not have the object
