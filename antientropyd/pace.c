@@ -55,7 +55,9 @@ static void share_cpu(struct antientropyd *a, bool moving)
 
     cpu_set_polite(waited < WORKER_CPU_SHORT_PERCENT);
     a->cpu_short = waited >= (moving ? WORKER_CPU_SHORT_PERCENT : HURRY_PERCENT);
-    bool idle = a->may_idle && (a->idle ? !a->cpu_short : ++a->competed >= COMPETES);
+    /* This process alone cannot make a worker wait so much, and each trial would stall the repairs. */
+    bool saturated = waited >= WORKER_CPU_SHORT_PERCENT;
+    bool idle = a->may_idle && (a->idle ? !a->cpu_short : !saturated && ++a->competed >= COMPETES);
 
     if (idle != a->idle)
         cpu_set_idle(0, idle);
