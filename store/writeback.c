@@ -266,6 +266,18 @@ void engine_collect(struct store *s, struct vnode *v)
         vnode_publish_root(v);
 }
 
+/* The flush of a hot vnode frees many segments at once, and a new one would have to be filled with zeros. While a buffer
+ * has writes, its flush will ask again. So the spares do not outlast the load. */
+static enum journal_spares choose_spares(const struct store *s)
+{
+    if (engine_flush_is_stuck(s))
+        return JOURNAL_SPARES_NONE;
+    bool is_busy = journal_retained(s->journal) > 0;
+
+    return is_busy && s->oldest != NULL && s->admission == SPACE_OPEN ? JOURNAL_SPARES_ALL
+                                                                      : JOURNAL_SPARES_FEW;
+}
+
 /* Release the journal up to the oldest record that only a buffer holds. */
 static void release_journal(struct store *s)
 {
@@ -283,7 +295,7 @@ static void release_journal(struct store *s)
         if (v->frozen_lsn < needed)
             needed = v->frozen_lsn;
     }
-    journal_release(s->journal, needed, engine_flush_is_stuck(s));
+    journal_release(s->journal, needed, choose_spares(s));
 }
 
 /* A restart replays the journal. Hot keys fill it, but not the buffers. */

@@ -109,9 +109,16 @@ uint64_t journal_sync(struct journal *j, uint64_t lsn);
 /* Block until the sync that journal_sync() has requested. -ERR_DISKFULL: the record waits for a segment that cannot be made. */
 int journal_await_sync(struct journal *j, uint64_t lsn);
 
+/* How many free segments stay for recycling. */
+enum journal_spares {
+    JOURNAL_SPARES_FEW,
+    JOURNAL_SPARES_NONE, /* others find no room on the disk */
+    JOURNAL_SPARES_ALL   /* the journal will soon need them */
+};
+
 /* Nothing with an LSN below `needed` is needed any more: whole segments below it become free, to be
- * recycled or removed by journal_prepare(). `tight`: others find no room on the disk, so that none is kept. */
-void journal_release(struct journal *j, uint64_t needed, bool tight);
+ * recycled or removed by journal_prepare(). */
+void journal_release(struct journal *j, uint64_t needed, enum journal_spares spares);
 
 /* Does a record with this LSN keep the journal from going on? There is no room for another segment, and it
  * lies in the oldest that is still needed. */

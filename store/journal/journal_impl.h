@@ -112,7 +112,7 @@ struct journal {
     bool dormant;                      /* see journal_activate(); only the loop writes it */
     uint64_t dormant_sequence;         /* of its small first segment, or 0 */
     bool have_reserve, full;
-    bool tight; /* others find no room on the disk */
+    enum journal_spares spares;
     struct retired_list retained, released;
     struct journal_stats stats;
 };

@@ -47,12 +47,18 @@ static struct retired list_take(struct retired_list *list, uint32_t at)
     return item;
 }
 
+static bool has_too_many_spares(const struct journal *j)
+{
+    return j->spares != JOURNAL_SPARES_ALL &&
+           j->released.count > (j->spares == JOURNAL_SPARES_FEW ? SPARE_SEGMENTS : 0);
+}
+
 /* Remove what is too much to keep for recycling, oldest first and each durably: a missing segment
  * between older and newer ones would be taken for damage. */
 static void remove_released(struct journal *j, const struct journal_leisure *leisure)
 {
     pthread_mutex_lock(&j->lock);
-    while (j->released.count > 0 && (j->released.count > SPARE_SEGMENTS || j->full || j->tight ||
+    while (j->released.count > 0 && (has_too_many_spares(j) || j->full ||
                                      j->released.items[0].bytes != j->conf.segment_bytes)) {
         struct retired old = list_take(&j->released, 0);
 
@@ -216,13 +222,13 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
     return err;
 }
 
-void journal_release(struct journal *j, uint64_t needed, bool tight)
+void journal_release(struct journal *j, uint64_t needed, enum journal_spares spares)
 {
     bool any;
 
     pthread_mutex_lock(&j->lock);
-    any = tight && !j->tight && j->released.count > 0;
-    j->tight = tight;
+    any = spares != j->spares && j->released.count > 0;
+    j->spares = spares;
     while (j->retained.count > 0 && j->retained.items[0].last_lsn < needed) {
         if (list_push(&j->released, j->retained.items[0]) != 0)
             break;

@@ -474,7 +474,7 @@ static void released_segments_are_recycled_and_stale_bytes_never_come_back(void 
         lsn = append(j, n, 100);
         if (n % 100 == 99) {
             wait_durable(j, lsn);
-            journal_release(j, lsn - 150, false);
+            journal_release(j, lsn - 150, JOURNAL_SPARES_FEW);
             assert_int_equal(journal_prepare(j, NULL), 0);
         }
     }
@@ -491,6 +491,47 @@ static void released_segments_are_recycled_and_stale_bytes_never_come_back(void 
     kit_remove(dir);
 }
 
+static unsigned segment_files(const char *dir)
+{
+    char path[FILE_PATH];
+    unsigned count = 0;
+
+    for (uint64_t sequence = 1; sequence < 1000; sequence++) {
+        journal_file_path(path, dir, sequence);
+        count += access(path, F_OK) == 0;
+    }
+    return count;
+}
+
+static void a_busy_journal_recycles_all_free_segments(void **state)
+{
+    char dir[256];
+    uint64_t lsn = 0;
+    unsigned files = 0;
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    struct journal *j = open_journal(dir, 1, 1);
+    for (uint32_t n = 1; n <= 6000; n++) {
+        lsn = append(j, n, 100);
+        if (n % 100 != 0)
+            continue;
+        wait_durable(j, lsn);
+        if (n == 4000)
+            journal_release(j, lsn, JOURNAL_SPARES_ALL);
+        assert_int_equal(journal_prepare(j, NULL), 0);
+        if (n == 4000)
+            files = segment_files(dir);
+    }
+    assert_true(files > 6);
+    assert_int_equal(segment_files(dir), files);
+    journal_release(j, lsn, JOURNAL_SPARES_FEW);
+    assert_int_equal(journal_prepare(j, NULL), 0);
+    assert_int_equal(segment_files(dir), 4); /* the active one, the next one and two spares */
+    journal_close(j, true);
+    kit_remove(dir);
+}
+
 /* Only the flush thread recycles. If it is late on a full disk, the rest of the batch would fill the reserve. */
 static void a_batch_does_not_count_on_a_segment_that_is_only_released(void **state)
 {
@@ -502,7 +543,7 @@ static void a_batch_does_not_count_on_a_segment_that_is_only_released(void **sta
     struct journal *j = open_journal(dir, 1, 1);
 
     for (uint32_t n = 0; n < 4; n++) {
-        journal_release(j, lsn, false);
+        journal_release(j, lsn, JOURNAL_SPARES_FEW);
         lsn = append(j, n, 60 << 10);
         wait_durable(j, lsn);
     }
@@ -591,6 +632,7 @@ int main(void)
         cmocka_unit_test(every_flipped_bit_before_the_end_mark_is_reported),
         cmocka_unit_test(a_missing_or_empty_journal_is_empty),
         cmocka_unit_test(released_segments_are_recycled_and_stale_bytes_never_come_back),
+        cmocka_unit_test(a_busy_journal_recycles_all_free_segments),
         cmocka_unit_test(a_batch_does_not_count_on_a_segment_that_is_only_released),
         cmocka_unit_test(one_of_many_workers_starts_small_and_grows_to_full_segments),
         cmocka_unit_test(room_in_memory_is_not_claimed_while_there_is_plenty),
