@@ -16,6 +16,7 @@ _Static_assert(LIMIT_CLIENT_REQUESTS + KEY_ORDER_SHARED < UINT16_MAX,
                "places are numbers of 16 bits");
 
 #define ORPHAN_RETRY_US 1000 /* while the engine is busy */
+#define SHARED_BYTES    4096 /* a longer update would delay those of other connections */
 
 /* A shared queue has this bit and its round in place of a connection's id. */
 #define SHARED ((uint64_t)1 << 63)
@@ -275,7 +276,7 @@ static bool share_update(const struct call *call, struct pending *p, uint64_t to
 {
     struct key_order *o = &call->clients->order;
 
-    if (p->read || put->value.len > UPDATE_BATCH_BYTES / 16)
+    if (p->read || put->value.len > SHARED_BYTES)
         return false;
     struct key_use *shared = enter(o, SHARED | o->round, put->key);
     bool kept = keep_put(call, shared, p, token, put) == 0;

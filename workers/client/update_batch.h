@@ -11,8 +11,9 @@
 
 #include "workers/client/key_order.h"
 
-#define UPDATE_BATCH_REQUESTS 256
-#define UPDATE_BATCH_BYTES    ((size_t)64 << 10)
+/* Each batch rewrites the pages of its members, so the members of a long one share many. */
+#define UPDATE_BATCH_REQUESTS LIMIT_PIPELINE
+#define UPDATE_BATCH_BYTES    ((size_t)512 << 10)
 
 /* The running command as a data request, if it may follow the key's last waiting request in a batch. Otherwise empty.
  * It is valid until the next call of a function in this header. */

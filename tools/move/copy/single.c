@@ -160,6 +160,9 @@ static enum copy_result copy_piece(struct copy *c, struct key *key, struct posit
     at->index += elements->number;
     at->count = single_next_count(c, at->count, bytes);
     throttle_charge(&c->throttle, bytes);
+    /* The available database writes far less if it gets many pieces together. */
+    if (c->outgrown && !at->done && c->throttle.per_second == 0 && !pipeline_full(&c->target.pipe))
+        return copy_stopped(c) ? COPY_STOP : c->stage_result;
     return write_stage_sync(c);
 }
 
