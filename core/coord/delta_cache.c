@@ -253,13 +253,25 @@ static const struct version *choose_base(const struct delta_entry *e, uint16_t m
     return p->sent != NULL ? p->sent : e->origin;
 }
 
-/* So many edits come from one long command, and the base has none of them. */
-static bool has_only_new_edits(struct slice object)
+/* Very many edits come from one long command. And new roots have absorbed the edits of the base. */
+static bool has_only_new_edits(struct slice object, struct slice base)
 {
+    struct buf roots = {0}, base_roots = {0};
     struct object o;
+    size_t edit_bytes;
 
-    return object.len > (size_t)16 * PAGE_LEAF_BYTES && object_open(&o, object) == 0 &&
-           object_mergeable_is_paged(&o);
+    if (object.len <= DELTA_LEAST_BYTES || object_open(&o, object) != 0 ||
+        !object_mergeable_is_paged(&o))
+        return false;
+    bool is_new = object.len > (size_t)16 * PAGE_LEAF_BYTES ||
+                  (o.sibling_count == 1 && object_mergeable_trees(&o, &roots, &edit_bytes) == 0 &&
+                   edit_bytes > DELTA_LEAST_BYTES && object_open(&o, base) == 0 &&
+                   object_mergeable_trees(&o, &base_roots, &edit_bytes) == 0 &&
+                   !slice_equal(buf_slice(&roots), buf_slice(&base_roots)));
+
+    buf_free(&roots);
+    buf_free(&base_roots);
+    return is_new;
 }
 
 struct slice delta_cache_pack(struct delta_cache *d, uint16_t member, struct slice object)
@@ -269,7 +281,8 @@ struct slice delta_cache_pack(struct delta_cache *d, uint16_t member, struct sli
     uint8_t head[OBJECT_HEAD] = {DELTA_FORMAT};
     struct slice key;
 
-    if (base == NULL || object_peek_key(object, &key) != 0 || has_only_new_edits(object))
+    if (base == NULL || object_peek_key(object, &key) != 0 ||
+        has_only_new_edits(object, bytes_of(base)))
         return object;
     store_le32(head + LENGTH_AT, (uint32_t)object.len);
     store_le64(head + CHECKSUM_AT, load_le64(base->bytes + CHECKSUM_AT));

@@ -13,7 +13,7 @@
 
 static bool is_before(const struct buffered_page *a, const struct buffered_page *b)
 {
-    return memcmp(a->key, b->key, PAGE_KEY) < 0;
+    return page_key_compare(a->key, b->key) < 0;
 }
 
 static struct buffered_page **link_to(struct page_buffer *b, const struct buffered_page *e)

@@ -7,6 +7,12 @@
 
 enum { YIELD_ROWS = 32, SHORT_BRANCH_BYTES = 2048 };
 
+/* A comparison of the entries themselves would miss the CPU's cache. */
+struct sorted_page {
+    uint8_t prefix[POSITION_BYTES + 8]; /* of the key */
+    const struct buffered_page *entry;
+};
+
 static bool has_table(const struct flush *f)
 {
     return runs_table(f->txn.runs, LMDB_COLLECTIONS)->complete;
@@ -35,15 +41,15 @@ static bool is_worth_compressing(const struct buffered_page *e)
 }
 
 /* Write entries from *at on in one transaction, and advance *at. */
-static int write_batch(struct flush *f, const struct buffered_page *const *entries, uint32_t count,
+static int write_batch(struct flush *f, const struct sorted_page *entries, uint32_t count,
                        uint32_t *at)
 {
-    int err = entries[*at]->page != NULL ? flush_pages_begin(f) : flush_begin(f);
+    int err = entries[*at].entry->page != NULL ? flush_pages_begin(f) : flush_begin(f);
 
     if (err == 0 && !has_table(f))
         *at = count; /* there is nothing to remove */
     for (; err == 0 && *at < count; ++*at) {
-        const struct buffered_page *e = entries[*at];
+        const struct buffered_page *e = entries[*at].entry;
         const struct slice key = slice_of(e->key, PAGE_KEY);
 
         if (!runs_has_room(f->txn.batch, LMDB_COLLECTIONS, key))
@@ -64,9 +70,11 @@ static int write_batch(struct flush *f, const struct buffered_page *const *entri
 
 static int compare_entries(const void *a, const void *b)
 {
-    const struct buffered_page *const *x = a, *const *y = b;
+    const struct sorted_page *x = a, *y = b;
+    int order = slice_compare_short(slice_of(x->prefix, sizeof x->prefix),
+                                    slice_of(y->prefix, sizeof y->prefix));
 
-    return memcmp((*x)->key, (*y)->key, PAGE_KEY);
+    return order != 0 ? order : page_key_compare(x->entry->key, y->entry->key);
 }
 
 static int write_entries(struct flush *f, bool removals)
@@ -78,14 +86,17 @@ static int write_entries(struct flush *f, bool removals)
 
     if (b->entries.count == 0)
         return 0;
-    const struct buffered_page **sorted = malloc(b->entries.count * sizeof(struct buffered_page *));
+    struct sorted_page *sorted = malloc(b->entries.count * sizeof *sorted);
 
     if (sorted == NULL)
         return -ERR_NOMEM;
-    for (uint32_t cursor = 0; (e = page_buffer_next(b, &cursor)) != NULL;)
-        if ((e->page == NULL) == removals)
-            sorted[count++] = e;
-    qsort(sorted, count, sizeof(struct buffered_page *), compare_entries);
+    for (uint32_t cursor = 0; (e = page_buffer_next(b, &cursor)) != NULL;) {
+        if ((e->page == NULL) != removals)
+            continue;
+        memcpy(sorted[count].prefix, e->key, sizeof sorted->prefix);
+        sorted[count++].entry = e;
+    }
+    qsort(sorted, count, sizeof *sorted, compare_entries);
     for (uint32_t at = 0; err == 0 && at < count;)
         err = write_batch(f, sorted, count, &at);
     free(sorted);

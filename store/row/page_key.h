@@ -15,6 +15,11 @@ static inline struct slice page_key_make(const struct position *pos, const uint8
     return slice_of(out, PAGE_KEY);
 }
 
+static inline int page_key_compare(const uint8_t a[PAGE_KEY], const uint8_t b[PAGE_KEY])
+{
+    return slice_compare_short(slice_of(a, PAGE_KEY), slice_of(b, PAGE_KEY));
+}
+
 /* The first byte of an ID holds the page's level (core/pages/page.h). */
 static inline bool page_key_is_branch(const uint8_t key[PAGE_KEY])
 {
