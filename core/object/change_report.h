@@ -22,12 +22,16 @@ enum backup_request {
     BACKUP_PIN, /* a page of only this position; the vnode keeps the collection's pages for COORD_PIN_US */
     BACKUP_FETCH, /* renews the pin. Page IDs follow, and the first of those pages come as strings, empty if they are lost. */
     BACKUP_UNPIN,
+
+    /* From PROTOCOL_SMALL_PAGES on. The argument is a root. All its pages come, each as an ID and a string, or none does. */
+    BACKUP_TREE,
 };
 
 /* Its subcommand of CW.BACKUP. */
 static inline const char *backup_request_name(enum backup_request request)
 {
-    static const char *const names[] = {"PAGE", "CHANGES", "RANGES", "PIN", "FETCH", "UNPIN"};
+    static const char *const names[] = {"PAGE",  "CHANGES", "RANGES", "PIN",
+                                        "FETCH", "UNPIN",   "TREE"};
 
     return names[request];
 }
@@ -35,6 +39,7 @@ static inline const char *backup_request_name(enum backup_request request)
 #define BACKUP_PIN_BYTES  8
 #define BACKUP_FETCH_MAX  256u /* page IDs */
 #define BACKUP_RANGES_MAX 2048u
+#define BACKUP_TREE_BYTES ((size_t)128 << 10) /* at most */
 
 struct position_range {
     struct position first, last;

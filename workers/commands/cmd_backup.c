@@ -292,6 +292,8 @@ static bool argument_is_valid(enum backup_request request, struct slice argument
     case BACKUP_FETCH:
         return argument.len % PAGE_ID_BYTES == BACKUP_PIN_BYTES &&
                argument.len / PAGE_ID_BYTES <= BACKUP_FETCH_MAX;
+    case BACKUP_TREE:
+        return argument.len == PAGE_ID_BYTES;
     }
     return false;
 }
@@ -303,12 +305,12 @@ static enum call_result request_page(struct call *call, enum backup_request requ
     struct engine_scan scan = {.objects = true, .type = (uint8_t)request};
     struct dc dc;
     uint32_t member, words = request == BACKUP_PAGE ? 4 : 5;
+    uint8_t protocol = request == BACKUP_TREE ? PROTOCOL_SMALL_PAGES : PROTOCOL_CHANGE_REPORTS;
 
     if (call->argc != words && call->argc != words + 1)
         return call_syntax_error(call);
-    if (request != BACKUP_PAGE && ring_protocol(e->view) < PROTOCOL_CHANGE_REPORTS)
-        return call_errorf(call, "ERR this subcommand needs protocol %d on every member",
-                           PROTOCOL_CHANGE_REPORTS);
+    if (request != BACKUP_PAGE && ring_protocol(e->view) < protocol)
+        return call_errorf(call, "ERR this subcommand needs protocol %d on every member", protocol);
     if (request != BACKUP_PAGE)
         scan.pattern = call->argv[4];
     if (call->argv[3].len != POSITION_BYTES || !argument_is_valid(request, scan.pattern))
@@ -342,7 +344,7 @@ enum call_result cmd_cw_backup(struct call *call)
         return cmd_cw_cluster(call);
     if (call->argc == 3 && call_is(call, 1, "scripts"))
         return scripts_backup(call);
-    for (enum backup_request request = BACKUP_PAGE; request <= BACKUP_UNPIN; request++)
+    for (enum backup_request request = BACKUP_PAGE; request <= BACKUP_TREE; request++)
         if (call_is(call, 1, backup_request_name(request)))
             return request_page(call, request);
     if (call->argc == 4 && call_is(call, 1, "cut"))

@@ -175,6 +175,34 @@ static int read_collection(struct worker *w, const struct engine_scan *scan, str
     return read_collection_pages(w, scan, ids, r);
 }
 
+/* It goes on after a cold page, so that one fetch brings a whole level. */
+static int read_tree(struct worker *w, const struct engine_scan *scan, struct buf *out)
+{
+    struct buf queue = {0};
+    bool missed = false;
+    int rc = buf_append(&queue, scan->pattern.data, scan->pattern.len);
+
+    residency_defer(0);
+    for (; rc == 0 && buf_len(&queue) >= PAGE_ID_BYTES; buf_consume(&queue, PAGE_ID_BYTES)) {
+        struct page_id id = *(const struct page_id *)buf_head(&queue);
+        struct page *page = NULL;
+        struct slice bytes;
+
+        rc = store_page_get(w->store, scan->partition, &scan->from, id.b, &bytes);
+        rc = rc == 0 && buf_len(out) + bytes.len > BACKUP_TREE_BYTES ? -ERR_NOTFOUND : rc;
+        rc = rc != 0 ? rc : buf_append(out, &id, sizeof id);
+        rc = rc != 0 ? rc : buf_append_string(out, bytes);
+        rc = rc != 0 || page_level(&id) == 0 ? rc : page_decode(&id, bytes, &page);
+        for (uint32_t i = 0; rc == 0 && page != NULL && i < page->len; i++)
+            rc = buf_append(&queue, page_child(&page->entries[i]), sizeof id);
+        page_release(page);
+        missed |= rc == -ERR_COLD;
+        rc = rc == -ERR_COLD ? 0 : rc;
+    }
+    buf_free(&queue);
+    return rc == 0 && missed ? -ERR_COLD : rc;
+}
+
 static int read_request(struct worker *w, const struct engine_scan *scan, struct reader *r)
 {
     switch ((enum backup_request)scan->type) {
@@ -188,6 +216,8 @@ static int read_request(struct worker *w, const struct engine_scan *scan, struct
     case BACKUP_FETCH:
     case BACKUP_UNPIN:
         return read_collection(w, scan, r);
+    case BACKUP_TREE:
+        return read_tree(w, scan, r->out);
     }
     return -ERR_INVAL;
 }
@@ -236,6 +266,8 @@ int backup_page_read(struct worker *w, const struct engine_scan *scan, struct bu
     }
     if (rc != 0 && rc != -ERR_NOTFOUND)
         return rc;
+    if (rc != 0 && scan->type == BACKUP_TREE)
+        buf_truncate(out, start + sizeof header);
     object_page_encode(&r.page, buf_head(out) + start);
     return 0;
 }

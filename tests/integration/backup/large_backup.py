@@ -162,6 +162,26 @@ def a_busy_key_is_saved_as_of_one_moment() -> None:
 
 
 @case
+def a_small_paged_collection_costs_about_one_request() -> None:
+    def requests() -> int:
+        with source.redis(1) as r:
+            return int(r.info("commandstats")["cmdstat_cw.backup"].split(",")[0].split("=")[1])
+
+    def backup(name: str) -> int:
+        before = requests()
+        tool(FROM, "backup", path(name))
+        return requests() - before
+    others = backup("others")
+    keys = [f"{{cart}}{i}" for i in range(100)]
+    write(FROM, 0, [command for i, key in enumerate(keys) for numbers in (range(400), [-1])
+                    for command in adding(("HSET", "SADD", "ZADD")[i % 3], key, numbers)] +
+          [("HSET", keys[0], "too long for one reply", "v" * 200000)])
+    assert backup("carts") - others < 2 * len(keys)
+    same(restored("carts"), contents(FROM))
+    write(FROM, 0, [("DEL", *keys)])
+
+
+@case
 def a_restore_runs_no_other_commands() -> None:
     for words in (("HGETALL", "hash"), ("DEL", "a", "b"), ("HDEL",), ("nonsense", "a")):
         reply = call(TO, 0, "CW.RESTORE", "UPDATE", *words)

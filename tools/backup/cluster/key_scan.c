@@ -60,7 +60,7 @@ struct key_scan {
     enum backup_request request;
     const struct position_range *ranges; /* those that end at or after `from` */
     size_t range_count;
-    bool same_sources;
+    bool same_sources, rereads;
     const uint8_t *pin;
 
     struct object merged, other;
@@ -650,12 +650,33 @@ static bool advance(struct key_scan *scan, key_scan_fn *each, void *arg)
             end = &s->page.next;
     if (!merge_pages(scan, end, each, arg))
         return false;
-    if (end == NULL)
-        return end_partition(scan);
+    if (end == NULL) {
+        scan->range_count = 0;
+        return scan->rereads || end_partition(scan);
+    }
     scan->from = *end;
     for (; scan->range_count > 0 && position_compare(&scan->ranges->last, end) < 0;
          scan->range_count--)
         scan->ranges++;
+    return true;
+}
+
+bool key_scan_again(struct key_scan *scan, const struct position_range *ranges, size_t count,
+                    key_scan_fn *each, void *arg, int *primary)
+{
+    scan->request = BACKUP_RANGES;
+    scan->ranges = ranges;
+    scan->range_count = count;
+    scan->from = ranges->first;
+    for (struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        s->loaded = false;
+    for (scan->rereads = true; scan->range_count > 0;)
+        if (!advance(scan, each, arg))
+            return false;
+    scan->rereads = false;
+    for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        if (s->dc == 0 && s->loaded && is_current(s) && s->page.standing == STANDING_WHOLE)
+            *primary = s->member;
     return true;
 }
 

@@ -53,6 +53,10 @@ bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_sc
 /* Has the partition been read from every member that has reported? */
 bool key_scan_has_same_sources(const struct key_scan *scan);
 
+/* For `end`: read sorted ranges of the partition again. It sets *primary if a local one has answered and is in sync. */
+bool key_scan_again(struct key_scan *scan, const struct position_range *ranges, size_t count,
+                    key_scan_fn *each, void *arg, int *primary);
+
 struct key_pin {
     uint8_t id[BACKUP_PIN_BYTES];
     const struct object *object; /* merged */

@@ -29,18 +29,29 @@ struct note {
     bool is_patch, is_spilled;
 };
 
+/* Small collections are read in batches. Each tree comes whole in one reply, so it needs no pin. */
+enum { BATCH_KEYS = 32, SMALL_MEMBERS = 1024 };
+
+struct small_key {
+    struct buf object, pages; /* without pages, the key is read like a large one */
+    struct page_id root;      /* unset for a large key, which then gets no pages */
+};
+
 struct reader {
     struct large_keys *keys;
     struct job *job;
     struct key_scan *scan;
     struct offline_vnodes *vnodes;
     size_t sorted; /* notes */
+    const struct note *batch;
+    size_t batch_len;
+    struct small_key small[BATCH_KEYS]; /* one for each note of the batch */
 
     /* Of the current key. */
     const struct note *first, *end;
     struct buf noted_bytes, patch_bytes, patched_bytes;
     struct buf patches; /* the states of those that its object lacks, as strings */
-    struct object noted, patch, patched;
+    struct object noted, fetched, patch, patched;
     struct key_pin pin;
     struct pinned_key key;
 };
@@ -271,8 +282,15 @@ static int load_key(struct reader *r)
 static int attempt_key(struct reader *r, bool is_repeated, pinned_key_fn *each, void *arg)
 {
     struct pinned_key *k = &r->key;
+    const struct small_key *small = &r->small[r->first - r->batch];
+    /* Judging a patch needs the object of each holder. */
+    bool is_fetched = !is_repeated && !r->end[-1].is_patch && buf_len(&small->pages) > 0 &&
+                      object_open(&r->fetched, buf_slice(&small->object)) == 0 &&
+                      slice_equal(r->fetched.key, r->noted.key);
 
-    if (r->scan != NULL && !key_scan_pin(r->scan, r->noted.key, &r->pin))
+    r->pin.count = 0;
+    r->pin.object = &r->fetched;
+    if (r->scan != NULL && !is_fetched && !key_scan_pin(r->scan, r->noted.key, &r->pin))
         return -ERR_CLOSED;
     *k = (struct pinned_key){.position = r->first->position,
                              .object = r->scan != NULL ? r->pin.object : &r->noted,
@@ -282,6 +300,9 @@ static int attempt_key(struct reader *r, bool is_repeated, pinned_key_fn *each, 
     page_fetch_open(&k->fetch, r->job, &k->position, &r->pin, r->vnodes);
     int rc = collect_patches(r);
 
+    for (struct slice rest = buf_slice(&small->pages), id, page;
+         rc == 0 && slice_take(&rest, PAGE_ID_BYTES, &id) && varint_take_string(&rest, &page);)
+        rc = page_fetch_keep(&k->fetch, (const struct page_id *)id.data, page);
     /* The files of a stopped node do not change, so the scan has saved any other key. */
     if (rc == 0 &&
         (r->scan != NULL || buf_len(&r->patches) > 0 ||
@@ -330,11 +351,67 @@ static bool read_key(struct reader *r, pinned_key_fn *each, void *arg)
     return rc == 0 || (rc != -ERR_CLOSED && report(r, rc));
 }
 
+static bool keep_if_small(void *arg, const struct object *object)
+{
+    struct reader *r = arg;
+    struct note wanted = {.position = position_of(object->key)};
+    const struct note *n = bsearch(&wanted, r->batch, r->batch_len, sizeof *n, compare_notes);
+    struct mergeable s = {0};
+
+    if (n != NULL && object->sibling_count == 1 && object->encoded.len <= BACKUP_TREE_BYTES &&
+        object_mergeable_load(object, 0, &s) == 0 && s.paged != NULL && s.size <= SMALL_MEMBERS &&
+        buf_append(&r->small[n - r->batch].object, object->encoded.data, object->encoded.len) == 0)
+        r->small[n - r->batch].root = s.paged->parts->members.root;
+    mergeable_free(&s);
+    return true;
+}
+
+static void free_batch(struct reader *r)
+{
+    for (struct small_key *k = r->small; k < r->small + r->batch_len; k++) {
+        buf_free(&k->object);
+        buf_free(&k->pages);
+        k->root = (struct page_id){0};
+    }
+}
+
+/* As a pin does, it reads the objects again, because a patch may have been handed off since the scan. */
+static bool read_batch(struct reader *r, const struct note *end)
+{
+    struct position_range ranges[BATCH_KEYS];
+    const struct reply *reply;
+    size_t count = 0;
+    int member = -1;
+
+    free_batch(r);
+    r->batch = r->first;
+    r->batch_len = min_u64((size_t)(end - r->first), BATCH_KEYS);
+    for (const struct note *n = r->batch; n < r->batch + r->batch_len; n++)
+        if (count == 0 || position_compare(&n->position, &n[-1].position) != 0)
+            ranges[count++] = (struct position_range){n->position, n->position};
+    bool ok = r->scan == NULL || r->job->protocol < PROTOCOL_SMALL_PAGES ||
+              key_scan_again(r->scan, ranges, count, keep_if_small, r, &member);
+
+    for (size_t i = 0; member >= 0 && i < r->batch_len; i++)
+        key_scan_request(r->job, BACKUP_TREE, 0, (uint16_t)member, &r->batch[i].position,
+                         slice_of(r->small[i].root.b, PAGE_ID_BYTES));
+    for (size_t i = 0; member >= 0 && ok && i < r->batch_len; i++) {
+        ok = job_read(r->job, &r->job->node, &reply);
+        struct slice pages = ok && reply->type == REPLY_STRING ? reply->text : slice_str("");
+
+        if (object_page_take(&pages, &(struct object_page){0}) && pages.len > 0)
+            buf_append(&r->small[i].pages, pages.data, pages.len);
+    }
+    return ok;
+}
+
 static bool read_keys(struct reader *r, pinned_key_fn *each, void *arg)
 {
     const struct note *notes = sort_notes(r), *end = notes + r->sorted;
 
     for (r->first = r->end = notes; r->first < end; r->first++) {
+        if ((r->first - notes) % BATCH_KEYS == 0 && !read_batch(r, end))
+            return false;
         if (r->first < r->end && r->first->is_patch)
             continue;
         while (r->end < end && position_compare(&r->end->position, &r->first->position) == 0)
@@ -364,6 +441,7 @@ bool large_keys_read(struct large_keys *keys, struct job *job, struct key_scan *
     buf_free(&r->patch_bytes);
     buf_free(&r->patched_bytes);
     buf_free(&r->patches);
+    free_batch(r);
     free(r);
     large_keys_free(keys);
     return ok;

@@ -136,7 +136,7 @@ bool page_fetch_release(struct page_fetch *f)
 }
 
 /* A page that is lost or damaged here may be sound at the next holder. */
-static int keep_page(struct page_fetch *f, const struct page_id *id, struct slice bytes)
+int page_fetch_keep(struct page_fetch *f, const struct page_id *id, struct slice bytes)
 {
     struct page *decoded;
     int rc = page_decode(id, bytes, &decoded);
@@ -172,7 +172,7 @@ static int fetch_wanted(struct page_fetch *f)
             return -ERR_CLOSED;
         for (uint32_t i = 0; rc == 0 && i < f->wanted_count && varint_take_string(&pages, &page);
              i++)
-            rc = keep_page(f, &f->wanted[i], page);
+            rc = page_fetch_keep(f, &f->wanted[i], page);
         if (rc != 0 || find(f, &f->wanted[0]) != NULL)
             return rc;
     }

@@ -28,6 +28,7 @@ struct page_fetch {
 /* With `vnodes`, the pin has no holders. */
 void page_fetch_open(struct page_fetch *f, struct job *job, const struct position *position,
                      const struct key_pin *pin, struct offline_vnodes *vnodes);
+int page_fetch_keep(struct page_fetch *f, const struct page_id *id, struct slice bytes);
 
 /* Call it with the result of each step that has used the store. Returns true if the step must be repeated, because its pages
  * have arrived. Otherwise *rc may become -ERR_CORRUPT, if no holder has a page, or -ERR_CLOSED after a printed failure. */
