@@ -21,6 +21,7 @@ struct operation {
     struct slice key;
     uint32_t command;
     uint32_t at, len; /* in `encoded`; after the answer, in `replies` */
+    bool writes;
 };
 
 /* A range of `by_key`. */
@@ -101,7 +102,7 @@ int transaction_split_add(struct transaction_split *split, const struct call *ca
     ASSERT(key != 0);
     do {
         struct operation o = {call->argv[key], split->commands, (uint32_t)buf_len(&split->encoded),
-                              0};
+                              0, command_may_write(call->command)};
 
         if (operation_count(split) == MAX_OPERATIONS || o.at > 2 * LIMIT_GROUP_REQUEST)
             return -ERR_LIMIT;
@@ -145,7 +146,7 @@ static int group_by_key(struct transaction_split *split)
     return rc;
 }
 
-/* Joining. p->sum counts the updates that have failed. */
+/* Joining. */
 
 static void take_answer(struct pending *p, uint32_t part, const struct coord_reply *answer,
                         struct resp_out *out)
@@ -155,11 +156,13 @@ static void take_answer(struct pending *p, uint32_t part, const struct coord_rep
     struct update u = update_at(split, part);
     struct slice reply = answer->context;
     size_t start = resp_len(replies);
+    int rc = answer->status;
+    bool executed = rc == 0 && !slice_has_prefix(reply, slice_str("-"));
 
     (void)out;
-    if (answer->status == 0)
+    if (rc == 0)
         p->counted |= database_take_trailers(p->conn->clients, p, &reply);
-    if (answer->status != 0)
+    if (rc != 0)
         call_status(p, answer, replies);
     else if (start + reply.len > MAX_REPLY_BYTES)
         resp_error(replies, "ERR reply exceeds maximum allowed size; the command was executed");
@@ -171,9 +174,14 @@ static void take_answer(struct pending *p, uint32_t part, const struct coord_rep
     reply = slice_of(buf_head(&replies->buf) + start, resp_len(replies) - start);
     struct slice rest = reply;
     bool succeeded = resp_split_array(&rest, &(uint64_t){0});
+    bool may_take_effect =
+        !(answer->flags & PUT_UNHEARD) &&
+        (rc == -ERR_NOQUORUM || rc == -ERR_NOPRIMARIES || rc == -ERR_TIMEOUT || rc == -ERR_UNKNOWN);
 
-    p->sum += !succeeded;
+    if (!executed && (split->failure == NULL || may_take_effect))
+        split->failure = by_key(split)[u.first];
     for (uint32_t i = u.first; i < u.end; i++) {
+        split->has_written |= executed && by_key(split)[i]->writes;
         replies->failed |= succeeded && !resp_split_reply(&rest, &reply);
         by_key(split)[i]->at = (uint32_t)(reply.data - buf_head(&replies->buf));
         by_key(split)[i]->len = (uint32_t)reply.len;
@@ -233,8 +241,8 @@ static void finish(struct pending *p, struct resp_out *out)
     split.index = (struct buf){0};
     p->drop = NULL;
     p->early_bytes = 0;
-    /* As without `relaxed`, a transaction on one key fails as a whole. */
-    struct slice reply = buf_slice(p->count == 1 && p->sum == 1 ? &split.replies.buf : &joined.buf);
+    bool fails = !joined.failed && split.failure != NULL && !split.has_written;
+    struct slice reply = fails ? reply_of(&split, split.failure) : buf_slice(&joined.buf);
 
     if (joined.failed)
         call_status(p, &(struct coord_reply){.status = -ERR_UNKNOWN}, out);

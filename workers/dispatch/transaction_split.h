@@ -1,7 +1,8 @@
 /* EXEC on relaxed keys of the available database. Used by workers; nothing blocks.
  *
  * The commands of each key go to its coordinator as one update, and the updates run concurrently. A command with several keys, such as
- * DEL or MSET, is split too. If an update fails, its error is the reply of each of its commands. */
+ * DEL or MSET, is split too. If an update fails, its error is the reply of each of its commands.
+ * If no write has succeeded either, it is the reply of EXEC, and commands without keys, such as PUBLISH, do not run. */
 #ifndef CLOCKWISE_WORKERS_DISPATCH_TRANSACTION_SPLIT_H
 #define CLOCKWISE_WORKERS_DISPATCH_TRANSACTION_SPLIT_H
 
@@ -20,6 +21,8 @@ struct transaction_split {
     struct buf updates;    /* struct update, one for each key */
     struct buf encoded;
     struct resp_out replies;
+    const struct operation *failure; /* if possible, one that may have taken effect */
+    bool has_written;
 };
 
 /* Does the command treat each of its keys by itself? */

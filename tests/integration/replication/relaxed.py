@@ -197,6 +197,16 @@ def a_key_without_a_quorum_fails_by_itself():
 
 
 @case
+def a_transaction_whose_writes_all_fail_publishes_nothing():
+    with cluster.redis(1) as listener:
+        listener("SUBSCRIBE", "news")
+        refused(multi(("EVAL", "redis.call('GET', 'other')", 1, "a"), ("INCR", "all:b"), ("GET", "enough"),
+                      ("PUBLISH", "news", "failed")), "NOQUORUM", "may still take effect")
+        r.pipeline(multi(("INCR", "all:b"), ("INCR", "enough"), ("PUBLISH", "news", "written")))
+        equal(listener.read()[2], b"written")
+
+
+@case
 def a_node_stops_during_a_script():
     r("FUNCTION", "LOAD", f"#!lua name=endless\nredis.register_function('spin', function(KEYS) {ENDLESS} end)")
     cluster.run("stop", 2)
