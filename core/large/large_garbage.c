@@ -14,6 +14,7 @@
 #define SCRUB_PAGES   256
 #define SCRUB_KEYS    16
 #define SCRUB_STEP_US 20000u
+#define SCRUB_DEAD_US 250000u /* each dead key shortens the rest by this */
 #define SCRUB_REST_US 10000000u
 #define SCRUB_FULL_US 86400000000ull
 
@@ -388,6 +389,7 @@ static int scrub_key(struct large *l, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t 
 
     if (rc == 0 && buf_len(&roots) > 0)
         large_release_if_due(l, &scrub->current);
+    scrub->dead_keys += rc == 0 && (!in_use || large_find(l, &scrub->current) != active);
     buf_free(&roots);
     if (rc != 0 || (in_use && !scrub->full))
         return large_must_wait(rc) ? rc : go_past(scrub, scrub->current);
@@ -398,6 +400,7 @@ static int scrub_key(struct large *l, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t 
             !large_push(&k->garbage, (const void *)(keys[i] + POSITION_BYTES), slice_str("")))
             return -ERR_BUSY;
         k->garbage->scrubs = true;
+        scrub->step_pages++;
         memcpy(scrub->next, keys[i], COORD_PAGE_KEY);
         for (size_t at = COORD_PAGE_KEY; at > 0 && ++scrub->next[at - 1] == 0;)
             at--;
@@ -441,6 +444,7 @@ void large_scrub_step(struct large *l)
     struct large_scrub *scrub = &l->scrub;
     const struct large_key *k = large_find(l, &scrub->current);
     int rc = k != NULL && k->garbage != NULL ? -ERR_BUSY : 0;
+    uint64_t keys = 0;
 
     if (l->env.view == NULL || l->env.view->epoch == 0 || l->env.view->self == RING_NO_OWNER) {
         scrub->due_us = l->now_us + SCRUB_REST_US;
@@ -451,15 +455,21 @@ void large_scrub_step(struct large *l)
                                       .full = scrub->full_due_us <= l->now_us,
                                       .began_us = l->now_us,
                                       .full_due_us = scrub->full_due_us};
-    for (unsigned i = 0; rc == 0 && i < SCRUB_KEYS; i++)
+    scrub->step_pages = 0;
+    for (; rc == 0 && keys < SCRUB_KEYS; keys++)
         rc = scrub_next(l);
     if (rc == -ERR_COLD)
         l->host.fetch(l->host.arg, 0);
     scrub->due_us = l->now_us + SCRUB_STEP_US;
+    /* A long pass has many keys. A step that ends early for a small one pauses only for its share. */
+    if (scrub->step_pages > 0 && l->now_us - scrub->began_us > SCRUB_REST_US)
+        scrub->due_us = l->now_us + max_u64(SCRUB_STEP_US * keys / SCRUB_KEYS,
+                                            SCRUB_STEP_US * scrub->step_pages / SCRUB_PAGES);
     if (rc != 1)
         return;
     uint64_t rest_us = scrub->full ? 0 : 10 * (l->now_us - scrub->began_us);
 
+    rest_us -= min_u64(rest_us, scrub->dead_keys * SCRUB_DEAD_US);
     scrub->running = false;
     scrub->due_us = scrub->found ? l->now_us + max_u64(rest_us, SCRUB_REST_US) : UINT64_MAX;
     if (scrub->full)

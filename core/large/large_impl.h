@@ -98,6 +98,7 @@ struct large_scrub {
     bool running, full, found;
     struct position current; /* whose pages are being checked */
     uint64_t due_us, began_us, full_due_us;
+    uint64_t step_pages, dead_keys; /* the pass has released those keys, or found them purged */
 };
 
 struct large_window {

@@ -19,22 +19,24 @@
 #include "core/pages/page_diff.h"
 #include "core/ring/datacenter.h"
 
-#define PULLS         128 /* of one worker; half of them are reserved for clients' requests */
-#define URGENT_BYTES  (256u << 10) /* that a pull for a client fetches without throttling */
-#define DOUBLINGS     6            /* of the timeout */
-#define YIELD_US      500000u
-#define SOURCES       (1 + 2 * LIMIT_REPLICAS)
-#define BATCH_PAGES   1024
-#define BASE_BYTES    8192u /* a longer page serves as no base */
-#define STEP_PAGES    256
-#define CHECK_US      50000u /* how often the link to the source is looked at */
-#define PAUSE_US      100000u
-#define REMEMBERED_US 5000000u
-#define LONG_US       10000000u
-#define LONG_BYTES    (16u << 20)
-#define REPAIR_US     10000000u
-#define TOO_LARGE_US  60000000u
-#define ENTRY_BYTES   32 /* at most, that a member takes in a leaf beyond its inline size */
+#define PULLS          128 /* of one worker; half of them are reserved for clients' requests */
+#define FALLBACK_PULLS 4096
+#define SHIPPED_BYTES  8192         /* of the remote window, for each further pull */
+#define URGENT_BYTES   (256u << 10) /* that a pull for a client fetches without throttling */
+#define DOUBLINGS      6            /* of the timeout */
+#define YIELD_US       500000u
+#define SOURCES        (1 + 2 * LIMIT_REPLICAS)
+#define BATCH_PAGES    1024
+#define BASE_BYTES     8192u /* a longer page serves as no base */
+#define STEP_PAGES     256
+#define CHECK_US       50000u /* how often the link to the source is looked at */
+#define PAUSE_US       100000u
+#define REMEMBERED_US  5000000u
+#define LONG_US        10000000u
+#define LONG_BYTES     (16u << 20)
+#define REPAIR_US      10000000u
+#define TOO_LARGE_US   60000000u
+#define ENTRY_BYTES    32 /* at most, that a member takes in a leaf beyond its inline size */
 
 enum pull_state {
     PULL_CHOOSING,
@@ -109,7 +111,8 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
 
     if (!source_is_reachable(k))
         return -ERR_UNAVAILABLE;
-    uint32_t max_bytes = is_bulk(p) ? large_window_share(l, member) : URGENT_BYTES / 4;
+    uint32_t urgent_bytes = URGENT_BYTES / 4 / (1 + l->pulls / PULLS);
+    uint32_t max_bytes = is_bulk(p) ? large_window_share(l, member) : urgent_bytes;
 
     ids.len = min_u64(ids.len, (2 * (size_t)max_bytes / p->page_bytes + 1) * PAGE_ID_BYTES);
     struct slice bases = buf_slice(&p->bases), base;
@@ -214,12 +217,24 @@ static void add_offerer(struct large_key *k, uint16_t member)
     k->pull->offerer = k->pull->source_count;
 }
 
-static bool begin(struct large_key *k, uint16_t member, bool urgent)
+/* A fallback gets no second offer of a key that it cannot pull. A backlog of small trees needs many pulls to fill a long link. */
+static bool has_slot(const struct large_key *k, uint64_t patience_us)
+{
+    const struct large *l = k->l;
+    uint64_t shipped = l->windows[true].bytes / SHIPPED_BYTES;
+
+    if (patience_us != LARGE_CLIENT_PATIENCE_US)
+        return l->pulls < PULLS / 2 + (patience_us != 0 ? shipped : 0);
+    return l->pulls < (ring_keeps(l->env.index, k->partition, l->env.view->self) ? PULLS + shipped
+                                                                                 : FALLBACK_PULLS);
+}
+
+static bool begin(struct large_key *k, uint16_t member, uint64_t patience_us)
 {
     struct large *l = k->l;
     const struct ring_walk *walks[] = {&l->env.index->walk[k->partition],
                                        &l->env.index->other[k->partition]};
-    struct large_pull *p = l->pulls < (urgent ? PULLS : PULLS / 2) ? calloc(1, sizeof *p) : NULL;
+    struct large_pull *p = has_slot(k, patience_us) ? calloc(1, sizeof *p) : NULL;
 
     if (p == NULL)
         return false;
@@ -229,7 +244,7 @@ static bool begin(struct large_key *k, uint16_t member, bool urgent)
     k->pull->began_us = l->now_us;
     k->pull->wake_us = UINT64_MAX;
     k->pull->page_bytes = PAGE_LEAF_BYTES;
-    k->pull->urgent = urgent;
+    k->pull->urgent = patience_us == LARGE_CLIENT_PATIENCE_US;
     k->pull->remote = is_remote(l, member);
     if (!k->pull->remote)
         add_offerer(k, member);
@@ -309,7 +324,7 @@ int large_pull(struct large *l, const struct position *pos, const struct object 
         (asks_remote_source(k->pull) && member != RING_NO_OWNER && !is_remote(l, member))) {
         if ((k->pull_failed_us != 0 && l->now_us < k->pull_failed_us + PAUSE_US) ||
             (l->now_us < k->yields_until_us && is_remote(l, member)) ||
-            !begin(k, member, patience_us == LARGE_CLIENT_PATIENCE_US))
+            !begin(k, member, patience_us))
             return LARGE_LACKS_PAGES;
         large_list_dots(offered, &k->pull->wanted);
         k->pull->bounded = patience_us != 0 &&
@@ -809,7 +824,7 @@ int large_pull_step(struct large_key *k)
     if (k->lost && k->repair_us == 0)
         large_set_lost(k, false);
     if (k->pull == NULL && k->repair_us != 0 && k->repair_us <= now_us) {
-        if (begin(k, RING_NO_OWNER, false))
+        if (begin(k, RING_NO_OWNER, 0))
             k->pull->repairs = true;
         k->repair_us = now_us + (k->pull != NULL ? REPAIR_US : PAUSE_US);
     }

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "core/large/large_command.h"
+#include "core/large/large_impl.h"
 #include "core/linearizable/data/data_request.h"
 #include "tests/messages.h"
 
@@ -83,11 +84,19 @@ static int put_page(void *arg, uint32_t partition, const struct position *at, co
     return buf_append(&r->pages[r->page_count++].bytes, bytes.data, bytes.len);
 }
 
-static int scan_no_pages(void *arg, uint32_t partition, const uint8_t *from, uint32_t max,
-                         uint8_t (*keys)[COORD_PAGE_KEY], uint32_t *count, uint8_t *next)
+/* It reports one leaf for each of so many purged keys. */
+static uint32_t purged_keys;
+
+static int scan_purged(void *arg, uint32_t partition, const uint8_t *from, uint32_t max,
+                       uint8_t (*keys)[COORD_PAGE_KEY], uint32_t *count, uint8_t *next)
 {
-    (void)arg, (void)partition, (void)from, (void)max, (void)keys;
-    *count = *next = 0;
+    (void)partition, (void)max;
+    *next = 0;
+    *count = arg == b && purged_keys > 0;
+    purged_keys -= *count;
+    memcpy(keys[0], from, COORD_PAGE_KEY);
+    position_next((struct position *)keys[0]);
+    keys[0][POSITION_BYTES] = PAGE_MEMBERS;
     return 1;
 }
 
@@ -320,7 +329,7 @@ static void open_replica(struct replica *r, uint16_t self)
                               .store = store,
                               .page_get = get_page,
                               .page_put = put_page,
-                              .page_scan = scan_no_pages,
+                              .page_scan = scan_purged,
                               .page_remove = remove_page};
     struct large_hooks hooks = {
         .arg = r, .notify = notify, .standing = standing, .merge = merge, .update = execute};
@@ -394,6 +403,27 @@ static void a_replica_pulls_only_the_pages_that_it_lacks(void **state)
     assert_in_range(b->fetched, 1, a->page_count / 4);
     assert_int_equal(b->page_count, a->page_count);
     expect_member(b, MEMBERS + 19);
+}
+
+static unsigned start_shipped_pulls(void)
+{
+    struct position at = pos;
+    unsigned count = 0;
+
+    while (large_pull_for_merge(b->large, &at, own(a), 0, MERGE_SHIPPED) == WAIT_PULL)
+        count += position_next(&at);
+    return count;
+}
+
+static void a_wide_remote_window_admits_more_pulls_and_leaves_room_for_clients(void **state)
+{
+    struct position other = position_of(slice_str("other"));
+
+    (void)state;
+    assert_int_equal(start_shipped_pulls(), 64);
+    b->large->windows[true].bytes = 8u << 20;
+    assert_in_range(start_shipped_pulls(), 1000, 2000);
+    assert_int_equal(large_pull_for_merge(b->large, &other, own(a), 0, 0), WAIT_PULL);
 }
 
 static void a_garbled_page_fails_the_pull_and_is_not_stored(void **state)
@@ -507,6 +537,19 @@ static void requests_wake_when_the_worker_no_longer_owns_their_key(void **state)
     assert_int_equal(b->notices[LARGE_ABORTED], 1);
 }
 
+static void the_scrub_keeps_up_with_many_small_purged_keys(void **state)
+{
+    (void)state;
+    for (unsigned pass = 0; pass < 3; pass++) {
+        purged_keys = 10000;
+        for (unsigned ms = 0; ms < 60000 && purged_keys > 0; ms++, now_us += 1000)
+            run(1);
+        assert_int_equal(purged_keys, 0);
+        now_us += 100000;
+        settle();
+    }
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -514,6 +557,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(a_write_waits_until_the_edits_are_applied),
         TEST(a_replica_pulls_only_the_pages_that_it_lacks),
+        TEST(a_wide_remote_window_admits_more_pulls_and_leaves_room_for_clients),
         TEST(a_garbled_page_fails_the_pull_and_is_not_stored),
         TEST(a_repair_fetches_the_page_that_the_disk_has_damaged),
         TEST(a_key_is_lost_only_while_no_replica_has_its_page),
@@ -522,6 +566,7 @@ int main(void)
         TEST(a_long_update_holds_other_writes_until_its_request_ends),
         TEST(requests_wake_when_their_vnode_is_deleted),
         TEST(requests_wake_when_the_worker_no_longer_owns_their_key),
+        TEST(the_scrub_keeps_up_with_many_small_purged_keys),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
