@@ -516,9 +516,9 @@ struct liveness coord_liveness(const struct coord *c, const struct request *r, u
 int coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_PUT *put);
 /* Likewise for a write with PUT_READ_FIRST whose read is done. `confirmed`: a digest that enough replicas hold, or 0.
- * It may return a wait_reason. */
+ * `unproven`: only fallbacks have answered, and none has the key. It may return a wait_reason. */
 int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
-                         const struct msg_PUT *put, uint64_t confirmed);
+                         const struct msg_PUT *put, uint64_t confirmed, bool unproven);
 /* Replicate an object that the own vnode holds, as if it had just been written here. There must be room for the request. */
 void coord_put_replicate(struct coord *c, const struct asker *asker, const struct place *place,
                          struct slice key, struct slice object, struct dot dot);

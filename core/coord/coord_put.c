@@ -29,7 +29,7 @@ struct job {
     struct slice context;
     uint64_t confirmed;          /* see coord_put_after_read() */
     struct coord_update *update; /* NULL unless the write changes a mergeable state */
-    bool was_mergeable, becomes_mergeable, is_paged;
+    bool was_mergeable, becomes_mergeable, is_paged, unproven;
 };
 
 static void answer(struct coord *c, const struct job *job, int status)
@@ -327,7 +327,11 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     job->write.sibling_limit = c->conf.sibling_limit;
     job->write.sibling_bytes = LIMIT_SIBLING_BYTES;
     rc = apply(c, job);
-    if (rc == COORD_UNCHANGED)
+    if (rc == COORD_NOT_REMOVED && job->unproven) {
+        coord_answer_put(c, job->asker, &COORD_UNPROVEN);
+        return 1;
+    }
+    if (rc == COORD_UNCHANGED || rc == COORD_NOT_REMOVED)
         return make_nothing(c, job);
     if (rc < 0)
         return rc;
@@ -516,7 +520,7 @@ int coord_put_here(struct coord *c, const struct asker *asker, const struct plac
 {
     if ((put->flags & PUT_READ_FIRST) == 0) {
         bool waits = c->cold.ordered > 0 && coord_cold_has_write(c, &place->pos);
-        int rc = waits ? WAIT_EARLIER_WRITE : coord_put_after_read(c, asker, place, put, 0);
+        int rc = waits ? WAIT_EARLIER_WRITE : coord_put_after_read(c, asker, place, put, 0, false);
 
         return wait_is_needed(rc) ? coord_cold_put(c, rc, asker, place, put) : rc;
     }
@@ -608,13 +612,14 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
 }
 
 int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
-                         const struct msg_PUT *put, uint64_t confirmed)
+                         const struct msg_PUT *put, uint64_t confirmed, bool unproven)
 {
     struct job job = {.asker = asker,
                       .place = place,
                       .put = put,
                       .acks = is_synced(place, put) ? &c->syncs : &c->acks,
-                      .confirmed = confirmed};
+                      .confirmed = confirmed,
+                      .unproven = unproven};
     struct coord_update update;
     int rc = carry_out(c, &job, &update);
 

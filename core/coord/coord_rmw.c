@@ -148,10 +148,9 @@ static bool is_settled(const struct place *place, const struct rmw *rmw, const s
         .status = rmw->status, .need = rmw->need, .got = rmw->got, .flags = PUT_UNHEARD};
     if (rmw->status != 0 && !goes_unread(place, rmw, put))
         return true;
-    /* Fallbacks that never had the key cannot tell that there is nothing to delete or to expire. */
     if (!rmw->found && !rmw->heard_primary && put->op != PUT_SET && put->op != PUT_UPDATE &&
         !COORD_BUG(FALLBACKS_PROVE_ABSENCE)) {
-        *reply = (struct coord_reply){.status = -ERR_NOPRIMARIES, .need = 1, .flags = PUT_UNHEARD};
+        *reply = COORD_UNPROVEN;
         return true;
     }
     /* In protocol 2 the write may go to a coordinator that still has a deleted value. */
@@ -173,7 +172,8 @@ static int write_here(struct coord *c, const struct asker *asker, const struct p
         return coord_rmw_begin(c, asker, place, put);
     if (rmw->merge_error != 0 && (put->flags & PUT_FULL_ANYHOW) == 0)
         return rmw->merge_error;
-    int rc = coord_put_after_read(c, asker, place, put, confirms ? rmw->confirmed : 0);
+    int rc = coord_put_after_read(c, asker, place, put, confirms ? rmw->confirmed : 0,
+                                  !rmw->found && !rmw->heard_primary);
 
     /* The own replica is behind because it could not store what the read found. */
     return rc == -ERR_STALE && rmw->merge_error != 0 ? rmw->merge_error : rc;

@@ -40,9 +40,10 @@ static int execute(struct coord *c, uint32_t partition, const struct msg_PUT *pu
         if (key->state.type == MERGEABLE_NONE && put->flags & PUT_KEEP_TTL)
             w->expiry_ms = 0;
         apply_plain(put, w, &key->state);
-    } else if (update_execute(key, 1, put->value, true, write->now_ms, write->time, reply) != 0 ||
-               !key->state.changed) {
+    } else if (update_execute(key, 1, put->value, true, write->now_ms, write->time, reply) != 0) {
         return failed_on_page(&key->state) ? key->state.error : COORD_UNCHANGED;
+    } else if (!key->state.changed) {
+        return key->removes ? COORD_NOT_REMOVED : COORD_UNCHANGED;
     }
     if (coord_standing(c, partition, &horizon_ms) != STANDING_WHOLE)
         horizon_ms = 0;

@@ -24,7 +24,8 @@ static inline bool coord_update_applies(const struct object *o, const struct msg
 /* Apply the request to the state of c->mine. *w has a dot and a time, and is the write that a plain key would
  * get. It becomes the write of the new state.
  * Returns 0, COORD_UNCHANGED if there is nothing to write, a wait_reason or an error. */
-#define COORD_UNCHANGED 2
+#define COORD_UNCHANGED   2
+#define COORD_NOT_REMOVED 3 /* likewise, with update_key.removes */
 int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
                        struct coord_update *update, struct object_write *w);
 

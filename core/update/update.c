@@ -73,6 +73,7 @@ static void *open_key(struct data_txn *txn, struct slice name, struct data_head 
     struct mergeable *s = &key->state;
 
     h->opened = key;
+    key->removes = txn->removes;
     if (s->paged != NULL)
         txn->read_limit = PAGED_READ_BYTES;
     data_txn_charge(txn, COMMAND_COST * update_inline_cells(s));

@@ -40,6 +40,7 @@ struct update_key {
     void *pause_arg;
     uint64_t work;  /* so far, if `pause` is set */
     bool is_random; /* a command has drawn members */
+    bool removes;   /* a command has tried to delete the key, or to change its expiry */
 
     /* Write the script's reply, or fail its transaction. False: no interpreter is free yet. Both are NULL without scripts. */
     bool (*run_script)(void *arg, struct update_script *script);

@@ -26,6 +26,7 @@ static void expire(struct data_call *call, enum data_time_unit unit)
     if (!data_call_expire_conditions(call, call->argc, &conditions) ||
         !data_call_expiry(call, 2, unit, false, &expiry_ms))
         return;
+    call->txn->removes = true;
     bool applies = data_key_lookup(call->txn, call->argv[1], &key) &&
                    data_options_allow_expiry(conditions, (int64_t)key.head.expiry_ms, expiry_ms);
     if (applies)
@@ -93,6 +94,8 @@ void data_cmd_pexpiretime(struct data_call *call)
 void data_cmd_persist(struct data_call *call)
 {
     struct data_key key;
+
+    call->txn->removes = true;
     bool applies = data_key_lookup(call->txn, call->argv[1], &key) && key.head.expiry_ms != 0;
 
     if (applies) {

@@ -171,6 +171,7 @@ void data_cmd_getdel(struct data_call *call)
 {
     struct data_key key;
 
+    call->txn->removes = true;
     data_key_read(call->txn, call->argv[1], &key);
     if (!data_call_check_type(call, &key, DATA_STRING))
         return;
@@ -231,6 +232,7 @@ void data_cmd_getex(struct data_call *call)
             return;
         }
     }
+    call->txn->removes |= call->argc > 2;
     data_key_read(call->txn, call->argv[1], &key);
     if (!data_call_check_type(call, &key, DATA_STRING))
         return;
