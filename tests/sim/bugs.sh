@@ -38,7 +38,7 @@ FAULTY_NOT_TOLD 80 : partitions are left where they do not belong
 STRICT_COUNTS_FALLBACKS 40 : node .* reads a list in which only .* of .* have write
 DELETE_FORGETS 40 : an object claims to have seen write .*, which nothing supersedes, and does not have it
 STAMPED_BY_CLOCK 6 : write .* is stamped no later than write .*, which it supersedes
-NO_WITNESS 100@132 : node .* does not notice that its vnode of partition .* has been restored
+NO_WITNESS 6 --scene rolled-back : node .* does not notice that its vnode of partition .* has been restored
 DOT_REUSED 6 : dot \(.*\) was issued twice
 CORRUPT_IS_MISSING 150 : an object claims to have seen write|was issued twice
 HINT_OF_CHANGED 40 : node .* removes its hint for node .*, which does not have the object
@@ -129,7 +129,7 @@ INCREMENT_ASSIGNS 6 : no order of .* requests explains their replies and
 ADD_KEEPS_OLD_DOT 40 : has .*, and its history gives
 OLDER_VALUE_SHOWN 40 : has .*, and its history gives
 DELETE_TAKES_UNSEEN_SET 40 : has .*, and its history gives
-HIDDEN_TYPE_STAYS 300@413 : and its history gives|explains their replies
+HIDDEN_TYPE_STAYS 6 --scene hidden-type : the winner has another type or expiry than the state
 PRUNED_EARLY 6 : has .*, and its history gives
 EXPIRY_TAKES_LATER_WRITES 40 : has .*, and its history gives
 FIRST_UPDATE_HURRIES 6 : no order of .* requests explains their replies and

@@ -432,6 +432,10 @@ int main(int argc, char **argv)
         b.followers |= c == 'F';
         b.placement |= c == 'P';
     }
+    if (b.options.scene != NULL && sim_has_mergeable_scene(b.options.scene)) {
+        b.mergeable = true; /* also with a bug of the strings */
+        b.database_0 = false;
+    }
     if (b.options.ring || b.options.repair || b.options.early || b.options.cold)
         b.groups = false;
     if (b.options.ring || b.options.repair || b.options.early || b.options.nodes != 0)

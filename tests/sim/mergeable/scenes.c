@@ -52,13 +52,18 @@ static const struct request *await_success(struct sim *s)
     return r;
 }
 
-static void run_command(struct sim *s, unsigned place, enum model_op op, unsigned member)
+static void run_on_type(struct sim *s, unsigned place, enum mergeable_type type, enum model_op op,
+                        unsigned member)
 {
-    struct model_request request = {
-        1, {{.op = op, .type = MERGEABLE_HASH, .member = member, .value = 7}}};
+    struct model_request request = {1, {{.op = op, .type = type, .member = member, .value = 7}}};
 
     client_check_attempt(s, history_add_write(s, KEY, request), node_of(s, place));
     await_success(s);
+}
+
+static void run_command(struct sim *s, unsigned place, enum model_op op, unsigned member)
+{
+    run_on_type(s, place, MERGEABLE_HASH, op, member);
 }
 
 static void set_members(struct sim *s, unsigned place, unsigned first, unsigned end)
@@ -220,6 +225,39 @@ static void play_fallbacks_refuse(struct sim *s)
     expect_member(s, FALLBACK, 2, LAST_MEMBER);
 }
 
+/* A set hides a concurrent hash. That must stay away when the set's newest member is removed. */
+static void play_hidden_type(struct sim *s)
+{
+    run_command(s, FIRST, MODEL_DEL, 0);
+    run_only(s, PLACE(SECOND) | PLACE(THIRD));
+    run_on_type(s, SECOND, MERGEABLE_SET, MODEL_ASSIGN, 0);
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    run_command(s, FIRST, MODEL_ASSIGN, 0);
+    run_only(s, PLACE(SECOND) | PLACE(THIRD));
+    run_on_type(s, SECOND, MERGEABLE_SET, MODEL_ASSIGN, 1);
+    run_only(s, ALL_NODES);
+    pass_time(s, SEC(8));
+    run_on_type(s, FIRST, MERGEABLE_SET, MODEL_REMOVE, 1);
+}
+
+/* A disk goes back to a snapshot, which its files do not show. Its vnode has since issued more dots than a restart skips. */
+static void play_rolled_back(struct sim *s)
+{
+    unsigned node = node_of(s, FIRST);
+
+    disk_backup(s, node);
+    for (unsigned i = 0; i < 2 * s->block; i++)
+        run_command(s, FIRST, MODEL_INCREMENT, 0);
+    run_only(s, ALL_NODES & ~PLACE(FIRST));
+    s->node[node].worker[0].tail_lost = false; /* a power cut would give it a new ID anyway */
+    while (!s->node[node].unnoticed)
+        disk_restore(s, node);
+    run_only(s, ALL_NODES);
+    pass_time(s, SEC(8));
+    run_command(s, FIRST, MODEL_INCREMENT, LAST_MEMBER);
+    expect_member(s, FIRST, 3, LAST_MEMBER);
+}
+
 static const struct scene {
     const char *name;
     void (*play)(struct sim *s);
@@ -235,6 +273,8 @@ static const struct scene {
     {"two-primaries", play_two_primaries, 2, false, 60000, 48},
     {"fallbacks-hold", play_fallbacks_hold, 3, false, 60000, 96},
     {"fallbacks-refuse", play_fallbacks_refuse, 3, false, 60000, 48},
+    {"hidden-type", play_hidden_type, 3, false, 60000, 1024},
+    {"rolled-back", play_rolled_back, 3, false, 60000, 48},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 
