@@ -10,14 +10,20 @@
     X(LATE_VALUE, "values", "a sibling came from behind the tombstone horizon")                    \
     X(LATE_WRITE, "acknowledged writes", "lost, because no primary had them within hint_age")      \
     X(REMOVED_WRITE, "acknowledged writes", "lost with a force-removed data centre")               \
+    X(FALLBACK_WRITE, "acknowledged writes", "left at a fallback, in a run without anti-entropy")  \
+    X(WRONG_CLOCK, "final siblings", "deleted and purged, but back after a clock had jumped")      \
     X(LATE_REPLY, "replies", "late, because a job of their key made progress")                     \
     X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \
     X(NO_QUORUM, "failed requests", "no quorum was known to be healthy")                           \
+    X(NO_PRIMARY, "failed requests",                                                               \
+      "only fallbacks were up, and they lacked the key or its pages")                              \
+    X(STALLED_PULL, "failed requests", "a pull of their key had lost a message")                   \
     X(LOST_MESSAGE, "failed requests", "a message was lost meanwhile")                             \
     X(RING_CHANGE, "failed requests", "the key's replicas were changing")                          \
     X(AT_LIMIT, "failed requests", "a queue was full, or the key had too many siblings")           \
-    X(FUTURE_HINT, "stalled handoffs", "a stale fallback had stored hints with its clock ahead")   \
-    X(EVICTED_REPAIR, "missed read repairs", "the reader had a tiny cache of deltas")              \
+    X(FUTURE_HINT, "stalled handoffs", "the data has arrived, but its hint is from a clock ahead") \
+    X(EVICTED_REPAIR, "read repairs", "a refused delta's object had left the reader's cache")      \
+    X(DAMAGED_REPAIR, "repairs", "a disk lost the record or a page meanwhile")                     \
     X(NO_PAGES, "blocking reads", "fewer than R replicas could store the pages")                   \
     X(GROUP_FAILURE, "requests to groups", "they failed during faults")
 

@@ -55,19 +55,28 @@ static uint64_t address(unsigned from_node, unsigned from_worker, unsigned node,
 
 static void break_stream(struct sim *s, uint64_t a, uint64_t notice_after);
 
-static void lose(struct sim *s, struct flight *f)
+static void note_stalled_pull(struct sim *s, struct slice position)
 {
-    s->net.lost_at = s->now;
-    if (f->m.kind == MSG_FETCH_PAGES || f->m.kind == MSG_PAGES)
-        s->net.pages_lost_at = s->now;
-    free(f);
+    unsigned key = disk_row_at(s, (const struct position *)position.data);
+
+    ASSERT(key < SIM_KEYS);
+    s->net.pages_lost_at[key] = s->now;
 }
 
 /* The source's link has refused or dropped a message. The puller's own link may be sound, so only its timeout tells it. */
 static void note_lost_answer(struct sim *s, const struct msg *m)
 {
     if (m->kind == MSG_PAGES)
-        s->net.pages_lost_at = s->now;
+        note_stalled_pull(s, m->u.PAGES.position);
+}
+
+static void lose(struct sim *s, struct flight *f)
+{
+    s->net.lost_at = s->now;
+    if (f->m.kind == MSG_FETCH_PAGES && f->m.u.FETCH_PAGES.request != 0)
+        note_stalled_pull(s, f->m.u.FETCH_PAGES.position);
+    note_lost_answer(s, &f->m);
+    free(f);
 }
 
 static void deliver(struct sim *s, const struct event *e)

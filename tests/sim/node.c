@@ -401,6 +401,8 @@ void worker_message(struct worker *w, unsigned from_node, unsigned from_worker, 
         s->current_write = m->u.PUT.request_id - 1;
     if (m->kind == MSG_READ_DONE && !s->commands)
         oracle_read_done(s, w, from_node, &m->u.READ_DONE);
+    if (m->kind == MSG_MERGED)
+        oracle_merged(s, w, from_node, &m->u.MERGED);
     if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request))
         handoff_receive(w->handoff, &m->u.MERGED, s->now);
     else

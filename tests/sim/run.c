@@ -214,9 +214,19 @@ static void list_hints(struct sim *s)
                            worker_of_key(s, n, k), target, s->key[k].name, s->key[k].partition);
 }
 
+static bool owes_nothing(struct sim *s, unsigned node, unsigned target, unsigned k)
+{
+    const struct blob *b = s->node[node].disk.live.given[k];
+
+    return b == NULL || k >= s->keys || (s->amnesiacs >> target & 1) != 0 ||
+           !ring_keeps(&s->node[node].index, s->key[k].partition,
+                       s->node[node].member_of[target]) ||
+           oracle_covers(s, k, b, s->node[target].disk.live.object[k]) || check_buried(s, k, b);
+}
+
 /* A stale fallback hands its data over by anti-entropy, and lets its hints expire. A hint that it stored while its clock was ahead
  * expires late (docs/limits.md). */
-static unsigned count_future_hints(const struct sim *s)
+static unsigned count_future_hints(struct sim *s)
 {
     unsigned count = 0;
 
@@ -228,7 +238,8 @@ static unsigned count_future_hints(const struct sim *s)
                 count += image_has_hint(&d->live, target, k) &&
                          d->hint_ms[k][target] > node_wall_ms(s, n) &&
                          d->vnode[s->key[k].partition].standing == STANDING_AWAY &&
-                         !repair_is_primary(s, n, s->key[k].partition);
+                         !repair_is_primary(s, n, s->key[k].partition) &&
+                         owes_nothing(s, n, target, k);
     }
     return count;
 }

@@ -350,7 +350,8 @@ struct net {
     uint64_t separated_at;                        /* when the sites last changed */
     uint64_t round_trip_us[SIM_NODES][SIM_NODES]; /* as the links have measured it */
     unsigned loss, duplicate, reorder; /* per 1000 messages; only where links lose at all */
-    uint64_t lost_at, pages_lost_at;   /* when a message was last lost; one of a pull */
+    uint64_t lost_at;                  /* when a message was last lost */
+    uint64_t pages_lost_at[SIM_KEYS];  /* likewise, of a pull of that key */
     uint64_t messages, repairs, forwarded_reads;
     uint64_t forwarded[SIM_NODES]; /* writes, by whom they were sent to */
 };
@@ -512,6 +513,8 @@ void oracle_tail_lost(struct sim *s, const struct worker *w);
 void oracle_read_sent(struct sim *s, const struct worker *from, uint64_t request);
 void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
                       const struct msg_READ_DONE *m);
+void oracle_merged(struct sim *s, const struct worker *to, unsigned from,
+                   const struct msg_MERGED *m);
 
 /* --- mergeable/history.c --- */
 
@@ -519,6 +522,8 @@ void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
 uint32_t history_draw_write(struct sim *s, unsigned key);
 /* Make *put that write. Its slices are valid until the next call. */
 void history_fill_put(const struct sim *s, uint32_t write, struct msg_PUT *put);
+/* Is it a DEL or a change of the TTL, outside a transaction? */
+bool history_needs_key(const struct sim *s, uint32_t write);
 /* Follows oracle_stored(), while the node still has the old object. */
 void history_stored(struct sim *s, unsigned node, unsigned key, struct slice object);
 void history_replied(struct sim *s, const struct request *r, const struct coord_reply *reply);
@@ -799,6 +804,7 @@ struct sim {
         uint64_t request, at;
     } reads[256]; /* sent of late */
     unsigned reads_at;
+    struct stale *stale; /* replicas whose read repair is yet to be checked */
     struct issued *dots; /* hash table of all dots issued */
     uint32_t dots_count, dots_capacity;
     /* clients */

@@ -3,8 +3,8 @@
 #include "tests/sim/sim.h"
 
 #include "base/err.h"
+#include "core/object/object_patch.h"
 #include "tests/sim/excuse.h"
-#include "tests/sim/pages.h"
 
 /* Nodes that can have served a request all the time: they and everything between them were well, and
  * whoever is not among them was known to be down. 0 if that cannot be said. */
@@ -65,11 +65,35 @@ static bool is_asked(const struct sim *s, unsigned node, const struct request *r
 }
 
 /* A pull that has lost a message holds up its key until its timeout. */
-static bool has_met_loss(const struct sim *s, const struct request *r)
+static bool has_met_stalled_pull(const struct sim *s, const struct request *r)
 {
-    return s->net.lost_at >= r->accepted_at ||
-           (s->net.pages_lost_at != 0 &&
-            s->net.pages_lost_at + 4 * MS(s->conf.timeout_ms) >= r->accepted_at);
+    uint64_t lost_at = s->net.pages_lost_at[r->key];
+
+    return lost_at != 0 && lost_at + 4 * MS(s->conf.timeout_ms) >= r->accepted_at;
+}
+
+/* Has one of these nodes refused a version of the key for lack of its pages? */
+static bool has_marker(const struct sim *s, unsigned key, uint32_t nodes)
+{
+    uint8_t room[RECEIPT_KEY];
+    struct position pos = position_of(receipt_key(&s->key[key].position, RECEIPT_MARKER_ID, room));
+    unsigned row = disk_row_at(s, &pos);
+
+    for (unsigned n = 0; row != NO_ROW && n < s->nodes; n++)
+        if (nodes >> n & 1 && s->node[n].disk.stored_us[row] != 0)
+            return true;
+    return false;
+}
+
+/* The requests that fallbacks alone may refuse. */
+static bool needs_primary(const struct sim *s, const struct request *r, int status, uint32_t well)
+{
+    /* A fallback does not answer for the only replica of a key while that is out of sync. */
+    if (status != -ERR_NOPRIMARIES)
+        return s->key[r->key].n == 1 && status == -ERR_NOTWHOLE;
+    return has_marker(s, r->key, well) ||
+           (reads_first(s, r) &&
+            (s->mergeable ? history_needs_key(s, r->write) : s->write[r->write].kind != WRITE_PUT));
 }
 
 /* A partition that moves needs quorums of both its lists, and nodes that agree on them. */
@@ -109,17 +133,13 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         all += in;
         primaries += in && i < key->n;
     }
-    /* A fallback does not answer for the only replica of a key while that is out of sync. */
-    bool needs_primary = reads_first(s, r) || (key->n == 1 && reply->status == -ERR_NOTWHOLE);
-
-    /* Fallbacks refuse to read a collection whose pages they lack. */
-    needs_primary |= (reply->status == -ERR_NOPRIMARIES && pages_last_put_us(s, r->key) != 0);
-    bool had_quorum = primaries >= r->pw && (primaries > 0 || !needs_primary) &&
-                      (key->strict ? primaries : all) >= need && well != 0;
+    bool had_quorum = primaries >= r->pw && (key->strict ? primaries : all) >= need && well != 0;
 
     if (!excuse_if(EXCUSE_NO_QUORUM, !had_quorum) &&
+        !excuse_if(EXCUSE_NO_PRIMARY, primaries == 0 && needs_primary(s, r, reply->status, well)) &&
         !excuse_if(EXCUSE_AT_LIMIT, reply->status == -ERR_BUSY || reply->status == -ERR_SIBLINGS) &&
-        !excuse_if(EXCUSE_LOST_MESSAGE, has_met_loss(s, r)) &&
+        !excuse_if(EXCUSE_LOST_MESSAGE, s->net.lost_at >= r->accepted_at) &&
+        !excuse_if(EXCUSE_STALLED_PULL, has_met_stalled_pull(s, r)) &&
         !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r)))
         sim_fail(s,
                  "%s: request %u failed with %s (need %u got %u) although %u nodes, %u of them "

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "tests/sim/excuse.h"
 
 #include <stdlib.h>
 
@@ -400,8 +401,11 @@ static void note_primary(struct sim *s, unsigned node, unsigned k, const struct 
     const struct ring_walk *walk = &newest->index.walk[s->key[k].partition];
     const struct ring_walk *other = &newest->index.other[s->key[k].partition];
     uint16_t member = newest->member_of[node];
+    struct bits held = *siblings;
     bool primary = false;
 
+    if (s->mergeable) /* a state includes the writes that it has superseded */
+        close_over(&s->key[k], siblings, &held);
     for (unsigned i = 0; i < s->key[k].n && i < walk->primaries; i++)
         primary |= walk->member[i] == member && (s->amnesiacs >> node & 1) == 0;
     /* One that will be none when the partition has moved does not hold back the horizons of the others. */
@@ -409,7 +413,7 @@ static void note_primary(struct sim *s, unsigned node, unsigned k, const struct 
     for (unsigned e = 0; primary && e < s->key[k].event_count; e++) {
         struct write_event *event = &s->key[k].event[e];
 
-        if (!bits_has(siblings, e))
+        if (!bits_has(&held, e))
             continue;
         event->primaries |= (uint16_t)(1u << node);
         if (s->dcs != NULL && dc_preserves(s, node, event))
@@ -821,6 +825,9 @@ static void check_key(struct sim *s, unsigned k)
         if (!bits_has(&siblings, e) && oracle_stranded(s, k, e))
             items |= s->write[key->event[e].write].items;
     bits_join(&seen, &key->buried);
+    struct bits present = seen;
+
+    account_for(s, key, &present);
     bits_join(&seen, &key->stranded);
     if (s->dcs != NULL && b != NULL && dc_was_removed(s))
         add_overwritten(key, slice_of(b->bytes, b->len), &seen);
@@ -833,15 +840,21 @@ static void check_key(struct sim *s, unsigned k)
     /* A delete may: beside a value that is alive it is kept by whoever had not purged it, and taken in again by
      * one who has since forgotten its horizon. It hides nothing but what it has superseded. */
     for (unsigned e = 0; e < key->event_count; e++)
-        if (bits_has(&siblings, e) && bits_has(&key->buried, e) && !s->wrong_clocks &&
-            s->write[key->event[e].write].kind != WRITE_DELETE && !s->mergeable)
+        if (bits_has(&siblings, e) && bits_has(&key->buried, e) &&
+            s->write[key->event[e].write].kind != WRITE_DELETE && !s->mergeable &&
+            !excuse_if(EXCUSE_WRONG_CLOCK, s->wrong_clocks))
             sim_fail(s, "%s: write %u has come back after it was deleted and purged", key->name,
                      key->event[e].write);
     for (uint32_t i = 0; i < key->acked_count; i++) {
         const struct write *w = &s->write[key->acked[i]];
         unsigned alive = 0;
 
-        if (!overlaps(&w->events, &seen) && is_kept(s, k, key->acked[i]))
+        if (!s->mergeable) /* history.c counts the others */
+            excuse_if(s->dcs != NULL && dc_was_removed(s) ? EXCUSE_REMOVED_WRITE
+                                                          : EXCUSE_LATE_WRITE,
+                      !overlaps(&w->events, &present) && overlaps(&w->events, &key->stranded));
+        if (excuse_if(EXCUSE_FALLBACK_WRITE,
+                      !overlaps(&w->events, &seen) && is_kept(s, k, key->acked[i])))
             continue;
         if (!overlaps(&w->events, &seen) && s->options.log)
             list_events(s, key, &siblings, &seen);

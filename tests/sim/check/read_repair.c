@@ -2,6 +2,7 @@
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
+#include "base/err.h"
 #include "core/coord/coord_delta.h"
 #include "tests/sim/excuse.h"
 #include "tests/sim/pages.h"
@@ -13,6 +14,8 @@ struct stale { /* a replica that a read has found */
     unsigned key, reader, replica;
     uint64_t found_at;
     struct blob *whole; /* what the reader had */
+    bool evicted;       /* the replica has refused a delta whose object the reader no longer had */
+    struct stale *next;
 };
 
 void oracle_read_sent(struct sim *s, const struct worker *from, uint64_t request)
@@ -36,12 +39,17 @@ bool oracle_is_away(const struct sim *s, unsigned node, unsigned k)
 
 /* If the replica refuses a repair's delta, the reader takes the whole object from its cache. Some simulated caches are so small that
  * they evict it within that round trip. */
-static bool may_have_evicted(const struct sim *s, const struct stale *stale)
+void oracle_merged(struct sim *s, const struct worker *to, unsigned from,
+                   const struct msg_MERGED *m)
 {
-    const struct delta_cache *d = coord_delta_cache(
-        s->node[stale->reader].worker[worker_of_key(s, stale->reader, stale->key)].coord);
+    const struct delta_cache *d = coord_delta_cache(to->coord);
 
-    return s->mergeable && d->enabled && d->conf.memory_bytes < (size_t)4 * DELTA_LEAST_BYTES;
+    if (m->status != -DELTA_LACKS_BASE ||
+        delta_cache_last_sent(d, m->request, s->node[to->node].member_of[from]).len > 0)
+        return;
+    for (struct stale *x = s->stale; x != NULL; x = x->next)
+        x->evicted |= x->reader == to->node && x->replica == from &&
+                      m->request == delta_cache_key_id(d, slice_of(x->whole->bytes, x->whole->len));
 }
 
 static void check_repaired(struct sim *s, const struct event *e)
@@ -54,15 +62,24 @@ static void check_repaired(struct sim *s, const struct event *e)
                 s->node[stale->reader].view.members[stale->replica].state < MEMBER_FAULTY;
 
     /* A damaged record that the replica has dropped since is for anti-entropy to bring back. */
-    if (well && image->damaged[stale->key] == SOUND &&
-        s->node[stale->replica].disk.mended_us[stale->key] < stale->found_at &&
-        !oracle_is_away(s, stale->replica, stale->key) &&
-        !pages_are_missing(s, stale->reader, stale->key) &&
-        !check_buried(s, stale->key, stale->whole) &&
-        !oracle_covers(s, stale->key, stale->whole, image->object[stale->key]) &&
-        !excuse_if(EXCUSE_EVICTED_REPAIR, may_have_evicted(s, stale)))
-        sim_fail(s, "%s: a read by node %u has found node %u stale and has not repaired it",
-                 s->key[stale->key].name, stale->reader, stale->replica);
+    bool damaged = image->damaged[stale->key] != SOUND ||
+                   s->node[stale->replica].disk.mended_us[stale->key] >= stale->found_at ||
+                   pages_are_missing(s, stale->reader, stale->key);
+
+    if (well && !oracle_is_away(s, stale->replica, stale->key) &&
+        !check_buried(s, stale->key, stale->whole)) {
+        bool missed = !oracle_covers(s, stale->key, stale->whole, image->object[stale->key]);
+
+        if (!excuse_if(EXCUSE_DAMAGED_REPAIR, missed && damaged) &&
+            !excuse_if(EXCUSE_EVICTED_REPAIR, missed && stale->evicted) && missed)
+            sim_fail(s, "%s: a read by node %u has found node %u stale and has not repaired it",
+                     s->key[stale->key].name, stale->reader, stale->replica);
+    }
+    struct stale **link = &s->stale;
+
+    while (*link != stale)
+        link = &(*link)->next;
+    *link = stale->next;
     free(stale->whole);
     free(stale);
 }
@@ -109,6 +126,7 @@ void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
     struct stale *stale = malloc(sizeof *stale);
 
     ASSERT(stale != NULL);
-    *stale = (struct stale){k, to->node, from, s->now, copy_of(image->object[k])};
+    *stale = (struct stale){k, to->node, from, s->now, copy_of(image->object[k]), false, s->stale};
+    s->stale = stale;
     sim_after(s, SEC(2), check_repaired, stale, 0, 0);
 }

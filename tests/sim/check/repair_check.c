@@ -2,6 +2,7 @@
 #include "tests/sim/repair.h"
 
 #include "base/check.h"
+#include "tests/sim/excuse.h"
 
 #include <stdlib.h>
 
@@ -193,10 +194,15 @@ void check_merged(struct sim *s, unsigned node, const struct run *run, const str
             k++;
         /* The disk may have lost the record while the answer waited for a sync. The vnode then has a new ID. */
         if (k < s->keys && took.data[i] <= REPAIR_TOOK_SAME &&
-            s->node[node].disk.mended_us[k] <= merged_us &&
-            s->node[node].disk.vnode[s->key[k].partition].id != 0 && !holds(s, node, k, b))
-            sim_fail(s, "%s: node %u says that it has what anti-entropy brought, and has not",
-                     s->key[k].name, node);
+            s->node[node].disk.vnode[s->key[k].partition].id != 0) {
+            bool missed = !holds(s, node, k, b);
+
+            if (!excuse_if(EXCUSE_DAMAGED_REPAIR,
+                           missed && s->node[node].disk.mended_us[k] > merged_us) &&
+                missed)
+                sim_fail(s, "%s: node %u says that it has what anti-entropy brought, and has not",
+                         s->key[k].name, node);
+        }
         free(b);
         if (k < s->keys && took.data[i] == REPAIR_TOOK_SAME && run != NULL)
             check_in_vain(s, node, run, k);

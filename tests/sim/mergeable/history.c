@@ -202,6 +202,12 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
         struct model m = model_of(s, k, x, dot_equal(x->dot, plain.dot), now_ms);
         bool exists = model_type(&m, adds) != MERGEABLE_NONE;
 
+        if (s->options.log && count > 1)
+            printf("           %s: sibling of write %u at %llu ms, type %d, created at %llu ms, "
+                   "expiry %llu\n",
+                   s->key[k].name, s->key[k].event[event_of(s, k, x->dot)].write,
+                   (unsigned long long)hlc_ms(x->time), model_type(&m, adds),
+                   (unsigned long long)hlc_ms(m.created), (unsigned long long)m.expiry_ms);
         add_to_dispute(&dispute, own);
         live |= exists && !model_has_expired(&m, now_ms);
         /* The key had expired before this writer created it anew, or before it wrote without knowing. */
@@ -367,6 +373,14 @@ void history_fill_put(const struct sim *s, uint32_t write, struct msg_PUT *put)
     number = write;
     wire_encode(&s->write[write].history->request, &bytes, put);
     put->context = slice_of(&number, sizeof number);
+}
+
+bool history_needs_key(const struct sim *s, uint32_t write)
+{
+    const struct model_request *request = &s->write[write].history->request;
+    enum model_op op = request->command[0].op;
+
+    return request->count == 1 && (op == MODEL_DEL || op == MODEL_EXPIRE);
 }
 
 static void predict(const struct worker *worker, uint32_t number, uint64_t now_ms)
@@ -593,14 +607,17 @@ static void check_stays_purged(struct sim *s, unsigned k, unsigned node)
     static struct object o;
     struct sibling x;
 
-    if (held(s, node, k).len == 0 || s->wrong_clocks)
+    if (held(s, node, k).len == 0)
         return;
     ASSERT(object_open(&o, held(s, node, k)) == 0);
-    for (size_t cursor = 0; object_next(&o, &cursor, &x);)
-        if (sibling_is_live(&x, node_wall_ms(s, node)) &&
-            bits_has(&s->key[k].buried, event_of(s, k, x.dot)))
+    for (size_t cursor = 0; object_next(&o, &cursor, &x);) {
+        bool back = sibling_is_live(&x, node_wall_ms(s, node)) &&
+                    bits_has(&s->key[k].buried, event_of(s, k, x.dot));
+
+        if (!excuse_if(EXCUSE_WRONG_CLOCK, back && s->wrong_clocks) && back)
             sim_fail(s, "%s: a write has come back after it was deleted and purged",
                      s->key[k].name);
+    }
 }
 
 /* oracle_final() goes by what contexts cover. Here the states themselves must have seen each write. */
@@ -619,6 +636,9 @@ static void check_final(struct sim *s, unsigned k)
     for (unsigned e = 0; e < key->event_count && !s->options.early; e++) {
         bool lost = !bits_has(&h.events, e) && !bits_has(&buried, e);
 
+        if (lost && s->options.log)
+            printf("           %s: lacks write %u, made by node %u at %.6f\n", key->name,
+                   key->event[e].write, key->event[e].node, (double)key->event[e].at_us / 1e6);
         if (s->write[key->event[e].write].acked &&
             !(s->dcs != NULL &&
               excuse_if(EXCUSE_REMOVED_WRITE, lost && dc_has_lost(s, &key->event[e]))) &&
