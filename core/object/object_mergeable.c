@@ -9,6 +9,24 @@
 #include "core/object/object_codec.h"
 #include "core/planted.h"
 
+static bool has_expired(uint64_t expiry_ms, uint64_t now_ms)
+{
+    return expiry_ms != 0 && expiry_ms <= now_ms;
+}
+
+/* An empty state keeps its expiry, even if a DEL or a join stores it later. It must join before the writes that have followed that
+ * expiry, or they would expire too. */
+static uint64_t join_time(const struct sibling *s)
+{
+    struct mergeable_head head;
+
+    if (s->flags & SIBLING_MERGEABLE && mergeable_peek(s->value, &head) &&
+        head.type == MERGEABLE_NONE && has_expired(head.expiry_ms, hlc_ms(s->time)) &&
+        !COORD_BUG(LAPSED_EXPIRY_JOINS_LATE))
+        return (head.expiry_ms << 16) - 1;
+    return s->time;
+}
+
 /* Step to the next sibling in the order of time. Of the plain ones only `plain` counts, if there is one.
  * Start with a sibling that is all zero. */
 static bool next_by_time(const struct object *o, const struct sibling *plain, struct sibling *at)
@@ -19,6 +37,8 @@ static bool next_by_time(const struct object *o, const struct sibling *plain, st
         bool counts =
             s.flags & SIBLING_MERGEABLE || (plain != NULL && dot_equal(s.dot, plain->dot));
 
+        if (o->sibling_count > 1)
+            s.time = join_time(&s);
         if (counts && DOT_IS_NEWER(&s, at) && (next.dot.vnode == 0 || DOT_IS_NEWER(&next, &s)))
             next = s;
     }
@@ -41,11 +61,6 @@ static struct mergeable_head head_of(const struct sibling *sibling, uint64_t now
         head.expiry_ms = sibling->expiry_ms;
     }
     return head;
-}
-
-static bool has_expired(uint64_t expiry_ms, uint64_t now_ms)
-{
-    return expiry_ms != 0 && expiry_ms <= now_ms;
 }
 
 /* Did the key expire before this sibling was written, without its writer having prevented that? The writer

@@ -162,6 +162,7 @@ LATE_PATCH_IS_DEAD 6 --scene late-patch : the scene has lost an acknowledged mem
 STALE_IGNORES_PATCH 6 --scene stale-primaries : the scene has lost an acknowledged member
 DEL_TAKES_PATCH_VECTOR 6 --scene deleted-patch : has .*, and its history gives
 PATCH_FOR_COORDINATOR 6 --scene two-primaries : the scene has lost an acknowledged member
+LAPSED_EXPIRY_JOINS_LATE 6 --scene lapsed-expiry : has .*, and its history gives
 CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script
 PAUSED_SCRIPT_STORED 6 --scene relaxed : despite pauses

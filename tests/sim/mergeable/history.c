@@ -196,6 +196,14 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
     object_newest_plain(&o, now_ms, &plain, NULL);
     for (size_t cursor = 0; object_next(&o, &cursor, &siblings[count]);)
         count++;
+    /* An empty state takes effect no later than its expiry. */
+    for (struct sibling *x = siblings; x < siblings + count; x++) {
+        const struct model *m = &history_of(s, k, x->dot)->model;
+
+        if (x->flags & SIBLING_MERGEABLE && model_has_expired(m, hlc_ms(x->time)) &&
+            model_type(m, adds) == MERGEABLE_NONE)
+            x->time = (m->expiry_ms << 16) - 1;
+    }
     qsort(siblings, count, sizeof siblings[0], by_time);
     for (const struct sibling *x = siblings; x < siblings + count; x++) {
         const struct history *own = history_of(s, k, x->dot);

@@ -258,6 +258,24 @@ static void play_rolled_back(struct sim *s)
     expect_member(s, FIRST, 3, LAST_MEMBER);
 }
 
+/* The key expires on one side. Then the other side writes it, and then the first side deletes it. */
+static void play_lapsed_expiry(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    struct model_request expire = {1,
+                                   {{.op = MODEL_EXPIRE, .expiry_ms = node_wall_ms(s, 0) + 1000}}};
+
+    client_check_attempt(s, history_add_write(s, KEY, expire), node_of(s, FIRST));
+    await_success(s);
+    run_only(s, PLACE(SECOND) | PLACE(THIRD));
+    run_command(s, SECOND, MODEL_ASSIGN, LAST_MEMBER);
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    run_command(s, FIRST, MODEL_DEL, 0);
+    run_only(s, ALL_NODES);
+    pass_time(s, SEC(8));
+    expect_member(s, FIRST, 3, LAST_MEMBER);
+}
+
 static const struct scene {
     const char *name;
     void (*play)(struct sim *s);
@@ -274,6 +292,7 @@ static const struct scene {
     {"fallbacks-hold", play_fallbacks_hold, 3, false, 60000, 96},
     {"fallbacks-refuse", play_fallbacks_refuse, 3, false, 60000, 48},
     {"hidden-type", play_hidden_type, 3, false, 60000, 1024},
+    {"lapsed-expiry", play_lapsed_expiry, 3, false, 60000, 96},
     {"rolled-back", play_rolled_back, 3, false, 60000, 48},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
