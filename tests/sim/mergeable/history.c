@@ -386,9 +386,11 @@ void history_fill_put(const struct sim *s, uint32_t write, struct msg_PUT *put)
 bool history_needs_key(const struct sim *s, uint32_t write)
 {
     const struct model_request *request = &s->write[write].history->request;
-    enum model_op op = request->command[0].op;
 
-    return request->count == 1 && (op == MODEL_DEL || op == MODEL_EXPIRE);
+    for (unsigned i = 0; i < request->count; i++)
+        if (request->command[i].op == MODEL_DEL || request->command[i].op == MODEL_EXPIRE)
+            return true;
+    return false;
 }
 
 static void predict(const struct worker *worker, uint32_t number, uint64_t now_ms)
