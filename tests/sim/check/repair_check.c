@@ -145,12 +145,26 @@ static void check_as_of(const struct run *r)
     }
 }
 
+/* Has a primary led this exchange with a surplus vnode, which takes nothing? */
+static bool peer_only_gives(const struct run *r)
+{
+    const struct run *runs = r->owner->sim->node[r->peer].repairer->run;
+
+    if (!r->leads || r->side.flags & EXCHANGE_SURPLUS)
+        return false;
+    for (const struct run *other = runs; other < runs + REPAIR_RUNS; other++)
+        if (other->used && !other->leads && other->peer == r->owner->node &&
+            other->number == r->number)
+            return other->side.flags & EXCHANGE_SURPLUS;
+    return false;
+}
+
 void check_agreed(struct run *r)
 {
     struct sim *s = r->owner->sim;
 
     /* What the peer has forgotten meanwhile it had; and a surplus vnode may go at any time. */
-    if (!repair_is_primary(s, r->peer, r->partition) ||
+    if ((!repair_is_primary(s, r->peer, r->partition) && !peer_only_gives(r)) ||
         r->peer_vnode != s->node[r->peer].disk.vnode[r->partition].id)
         return;
     for (unsigned k = 0; k < s->keys; k++)
