@@ -20,6 +20,7 @@
     X(STALLED_PULL, "failed requests", "a pull of their key had lost a message")                   \
     X(LOST_MESSAGE, "failed requests", "a message was lost meanwhile")                             \
     X(RING_CHANGE, "failed requests", "the key's replicas were changing")                          \
+    X(OLDER_RING, "failed requests", "a fallback had a newer ring than the coordinator")           \
     X(AT_LIMIT, "failed requests", "a queue was full, or the key had too many siblings")           \
     X(FUTURE_HINT, "stalled handoffs", "the data has arrived, but its hint is from a clock ahead") \
     X(EVICTED_REPAIR, "read repairs", "a refused delta's object had left the reader's cache")      \

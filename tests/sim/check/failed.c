@@ -3,6 +3,7 @@
 #include "tests/sim/sim.h"
 
 #include "base/err.h"
+#include "base/number.h"
 #include "core/object/object_patch.h"
 #include "tests/sim/excuse.h"
 
@@ -110,6 +111,23 @@ static bool has_met_ring_change(const struct sim *s, const struct request *r)
     return s->moved_at[p] >= r->accepted_at;
 }
 
+/* A fallback without the key refuses a coordinator with an older ring, in which it may be an owner (docs/consistency.md). */
+static bool has_newer_fallback(const struct sim *s, const struct request *r, uint32_t well)
+{
+    uint64_t oldest = UINT64_MAX, newest = 0;
+
+    for (unsigned n = 0; n < s->nodes; n++) {
+        const struct node *node = &s->node[n];
+
+        if ((well >> n & 1) == 0)
+            continue;
+        oldest = min_u64(oldest, node->view.epoch);
+        if (!ring_keeps(&node->index, s->key[r->key].partition, node->view.self))
+            newest = max_u64(newest, node->view.epoch);
+    }
+    return newest > oldest && (!r->is_write || reads_first(s, r));
+}
+
 void oracle_failed(struct sim *s, const struct request *r, const struct coord_reply *reply)
 {
     const struct key *key = &s->key[r->key];
@@ -140,7 +158,8 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         !excuse_if(EXCUSE_AT_LIMIT, reply->status == -ERR_BUSY || reply->status == -ERR_SIBLINGS) &&
         !excuse_if(EXCUSE_LOST_MESSAGE, s->net.lost_at >= r->accepted_at) &&
         !excuse_if(EXCUSE_STALLED_PULL, has_met_stalled_pull(s, r)) &&
-        !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r)))
+        !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r)) &&
+        !excuse_if(EXCUSE_OLDER_RING, has_newer_fallback(s, r, well)))
         sim_fail(s,
                  "%s: request %u failed with %s (need %u got %u) although %u nodes, %u of them "
                  "primaries, were there for it",
