@@ -78,7 +78,7 @@ EXCUSED_COUNTS 150 --ring : node .* reads a list in which only .* of .* have wri
 KEPT_NOT_SURE rare --ring : reads a list in which only|a strict read does not see
 EXCUSED_TOO_MANY 300 --ring : node .* reads a list in which only .* of .* have write
 ENTRUSTED_WITHOUT_HINT 60 --ring : node .* removes its hint for node .*, which does not have the object
-AGREED_WITH_GIVER 150 --ring : node .* agrees with node .*, which does not have what it has
+AGREED_WITH_GIVER 6 --scene former-owner : node .* agrees with node .*, which does not have what it has
 SHORT_LISTS_IGNORED rare --ring : reads a list in which only|a strict read does not see
 YOUNGER_IS_DEAD 6 --repair : write .*, which a fallback has kept for long, is not at node
 SENT_IS_HELD 6 : replicas 0 and .* differ after
@@ -194,7 +194,7 @@ AFTER_IGNORED 6 --scene after : at node .* \(request .*\) misses write
 GAP_IGNORES_START 12 --scene gap : node .* reports that data centre .* has write .* of node .*, which it lacks
 GAP_IGNORES_DROP 12 --scene gap : node .* reports that data centre .* has write .* of node .*, which it lacks
 GAP_CLOSED_BEFORE 12 --scene gap : node .* reports that data centre .* has write .* of node .*, which it lacks
-GAP_IGNORES_FALLBACKS 40 --scene fallback-gap : node .* reports that data centre .* has write .* of node .*, which it lacks
+GAP_IGNORES_FALLBACKS 12 --scene fallback-gap : node .* reports that data centre .* has write .* of node .*, which it lacks
 GAP_NOT_INHERITED 12 --scene fallback-gap : node .* reports that data centre .* has write .* of node .*, which it lacks
 LIST
 }

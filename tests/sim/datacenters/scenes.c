@@ -251,7 +251,13 @@ static void play_fallback_gap(struct sim *s)
     sever(s, fallback, false, SEC(4));
     pass(s, SEC(2));
     write_at(s, fallback, LOOSE, false);
-    pass(s, cut_us + SEC(20));
+    pass(s, cut_us - SEC(3));
+    /* The key's remote replicas are out of sync, and the fallback keeps its vnode, while its own partitions are compared. */
+    s->repair_paused = cut_us < s->surplus_us;
+    for (unsigned place = 0; s->repair_paused && place < DC_REPLICAS; place++)
+        disk_forget(s, replica(s, 1, LOOSE, place), LOOSE);
+    pass(s, SEC(23));
+    s->repair_paused = false;
 }
 
 /* A write reaches a quorum through the second primary. The first one, which has missed it, coordinates an update. */

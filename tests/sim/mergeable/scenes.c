@@ -276,6 +276,25 @@ static void play_lapsed_expiry(struct sim *s)
     expect_member(s, FIRST, 3, LAST_MEMBER);
 }
 
+/* A primary without the key believes that its partition has moved away. It takes nothing, so nobody may count it as in sync. */
+static void play_former_owner(struct sim *s)
+{
+    unsigned node = node_of(s, THIRD);
+    struct ring_walk *walk = &s->node[node].index.walk[s->key[KEY].partition], before = *walk;
+
+    s->amnesiacs = 1u << node;
+    s->surplus_us = LONG_US;
+    disk_forget(s, node, KEY);
+    walk->member[THIRD] = before.member[FALLBACK];
+    walk->member[FALLBACK] = before.member[THIRD];
+    repair_view(s, node);
+    pass_time(s, SEC(8));
+    *walk = before;
+    repair_view(s, node);
+    pass_time(s, SEC(8));
+    expect_member(s, THIRD, 1, 0);
+}
+
 static const struct scene {
     const char *name;
     void (*play)(struct sim *s);
@@ -293,6 +312,7 @@ static const struct scene {
     {"fallbacks-refuse", play_fallbacks_refuse, 3, false, 60000, 48},
     {"hidden-type", play_hidden_type, 3, false, 60000, 1024},
     {"lapsed-expiry", play_lapsed_expiry, 3, false, 60000, 96},
+    {"former-owner", play_former_owner, 3, false, 60000, 48},
     {"rolled-back", play_rolled_back, 3, false, 60000, 48},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
