@@ -660,6 +660,7 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
                      uint64_t wall_ms)
 {
     coord_enter(c, now_us, wall_ms);
+    large_pull_link_down(c->large, member, worker);
     for (uint32_t slot = 0; slot < c->table.ready && c->table.used > 0; slot++) {
         struct request *r = &c->table.slots[slot];
         uint8_t i;

@@ -325,7 +325,8 @@ static bool awaits_primaries(struct get *g, uint64_t now_us, struct get_actions 
             continue;
         if (g->state[i] == GET_TARGET_IDLE)
             ask(g, i, false, now_us, actions);
-        awaits |= is_waiting(g, i);
+        /* One that is being repaired has been heard. Its pull may take long. */
+        awaits |= COORD_BUG(READ_AWAITS_LAGGING) ? is_waiting(g, i) : get_expects(g, i);
     }
     return awaits;
 }

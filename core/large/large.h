@@ -137,6 +137,8 @@ bool large_is_catching_up(const struct large *l, const struct position *pos);
 int large_serve(struct large *l, uint16_t member, const struct msg_FETCH_PAGES *m,
                 struct buf *pages, struct msg_PAGES *answer);
 void large_pull_take(struct large *l, const struct msg_PAGES *m);
+/* The link to a worker has broken. The pulls that await its answer turn to their next source. */
+void large_pull_link_down(struct large *l, uint16_t member, uint16_t worker);
 
 /* Replicas without the pages. */
 

@@ -66,6 +66,8 @@ struct large_pull {
 
     /* With the current source. */
     uint64_t pin, request, sent_us, deadline_us;
+    uint16_t asked_member, asked_worker;
+    bool link_broke;          /* since that request was sent */
     uint64_t paused_until_us; /* for its bandwidth limits */
     size_t page_bytes;        /* a moving average */
     uint64_t member_bytes;    /* in the fetched leaves */
@@ -127,11 +129,13 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
     for (size_t at = 0; rc == 0 && at < ids.len && varint_take_string(&bases, &base);
          at += PAGE_ID_BYTES)
         rc = page_diff_sign(base, &signatures);
+    /* A repair must hear stale primaries too. They stay stale while they cannot copy this replica's damaged version. */
+    bool takes_stale = p->repairs && !COORD_BUG(REPAIR_AWAITS_STALE);
     struct msg m = {.kind = MSG_FETCH_PAGES,
                     .u.FETCH_PAGES = {.request = request,
                                       .position = slice_of(k->store.owner.b, POSITION_BYTES),
                                       .pin = p->pin,
-                                      .offered = p->tried == p->offerer,
+                                      .offered = p->tried == p->offerer || takes_stale,
                                       .ids = ids,
                                       .signatures = buf_slice(&signatures),
                                       .max_bytes = max_bytes,
@@ -139,10 +143,13 @@ static int send_request(struct large_key *k, uint64_t request, struct slice ids)
                                       .offset = (uint32_t)buf_len(&p->arrived)}};
 
     p->request = request;
+    p->asked_member = member;
+    p->asked_worker = large_worker_at(l, member, k->partition);
+    p->link_broke = false;
     p->sent_us = l->now_us;
     p->deadline_us = l->now_us + (1000ull * l->env.timeout_ms << k->timeouts);
     if (rc == 0)
-        rc = l->host.send(l->host.arg, member, large_worker_at(l, member, k->partition), &m);
+        rc = l->host.send(l->host.arg, member, p->asked_worker, &m);
     buf_free(&signatures);
     return rc;
 }
@@ -647,6 +654,17 @@ void large_pull_take(struct large *l, const struct msg_PAGES *m)
     k->pull = running;
 }
 
+/* The link may be back before the next step looks at it. */
+void large_pull_link_down(struct large *l, uint16_t member, uint16_t worker)
+{
+    if (l->pulls == 0 || COORD_BUG(PULL_IGNORES_RESET))
+        return;
+    for (struct large_key *k = hashmap_next(&l->keys, NULL); k != NULL;
+         k = hashmap_next(&l->keys, &k->node))
+        for (struct large_pull *p = k->pull; p != NULL; p = p->suspended)
+            p->link_broke |= p->asked_member == member && p->asked_worker == worker;
+}
+
 /* From one source to the next. */
 
 static int merge(struct large_key *k)
@@ -780,7 +798,7 @@ static int verify(struct large_key *k)
 /* An answer may take longer than request_timeout on a slow link. */
 static int await_answer(struct large_key *k)
 {
-    if (!source_is_reachable(k))
+    if (k->pull->link_broke || !source_is_reachable(k))
         return -ERR_UNAVAILABLE;
     if (k->l->now_us < k->pull->deadline_us)
         return 1;

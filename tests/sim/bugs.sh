@@ -163,6 +163,9 @@ STALE_IGNORES_PATCH 6 --scene stale-primaries : the scene has lost an acknowledg
 DEL_TAKES_PATCH_VECTOR 6 --scene deleted-patch : has .*, and its history gives
 PATCH_FOR_COORDINATOR 6 --scene two-primaries : the scene has lost an acknowledged member
 LAPSED_EXPIRY_JOINS_LATE 6 --scene lapsed-expiry : has .*, and its history gives
+READ_AWAITS_LAGGING 6 --scene lagging-third : waits for the repair of a lagging primary|failed with NOQUORUM
+REPAIR_AWAITS_STALE 6 --scene lost-pages : keeps a version that nobody can repair
+PULL_IGNORES_RESET 20 --scene reset-pull : a pull still waits
 CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script
 PAUSED_SCRIPT_STORED 6 --scene relaxed : despite pauses

@@ -282,6 +282,7 @@ static void play_former_owner(struct sim *s)
     unsigned node = node_of(s, THIRD);
     struct ring_walk *walk = &s->node[node].index.walk[s->key[KEY].partition], before = *walk;
 
+    pass_time(s, SEC(2)); /* until all read repairs have been checked */
     s->amnesiacs = 1u << node;
     s->surplus_us = LONG_US;
     disk_forget(s, node, KEY);
@@ -293,6 +294,62 @@ static void play_former_owner(struct sim *s)
     repair_view(s, node);
     pass_time(s, SEC(8));
     expect_member(s, THIRD, 1, 0);
+}
+
+/* A primary has refused writes, and cannot store its repair. The other two suffice for the read before a PERSIST. */
+static void play_lagging_third(struct sim *s)
+{
+    s->pages_stalled = 1u << node_of(s, THIRD);
+    set_members(s, FIRST, FILLED, MODEL_MEMBERS);
+    pass_time(s, SEC(1));
+    uint64_t sent_us = s->now;
+
+    run_command(s, FIRST, MODEL_EXPIRE, 0);
+    if (s->now > sent_us + MS(600))
+        sim_fail(s, "a command waits for the repair of a lagging primary");
+}
+
+/* A link loses the request of a pull, and is back at once. */
+static void play_reset_pull(struct sim *s)
+{
+    unsigned puller = node_of(s, THIRD);
+
+    run_only(s, PLACE(FIRST) | PLACE(SECOND));
+    set_members(s, FIRST, FILLED, MODEL_MEMBERS);
+    s->pages_stalled = 1u << puller;
+    run_only(s, PRIMARIES);
+    s->pages_stalled = 0;
+    for (unsigned place = FIRST; place < THIRD; place++)
+        node_freeze(s, node_of(s, place), MS(20));
+    pass_time(s, MS(10));
+    for (unsigned place = FIRST; place < THIRD; place++)
+        net_reset(s, puller, node_of(s, place));
+    pass_time(s, MS(300));
+    expect_member(s, THIRD, 2, LAST_MEMBER);
+    pass_time(s, SEC(1));
+    if (!oracle_covers(s, KEY, s->node[node_of(s, FIRST)].disk.live.object[KEY],
+                       s->node[puller].disk.live.object[KEY]))
+        sim_fail(s, "a pull still waits for a request that its link has lost");
+}
+
+/* The only copy of a version loses its pages, and the other primaries return stale. Their version must replace it. */
+static void play_lost_pages(struct sim *s)
+{
+    unsigned node = node_of(s, FIRST);
+
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    set_members(s, FIRST, FILLED, MODEL_MEMBERS);
+    run_only(s, PLACE(FIRST));
+    pass_time(s, SEC(8));
+    while (pages_damage(s, node, KEY))
+        ;
+    run_only(s, PRIMARIES);
+    for (unsigned place = FALLBACK; place < NODES; place++) /* or their exchanges take all slots */
+        node_gossip(s, node_of(s, place), MEMBER_FAULTY);
+    pass_time(s, 3 * LONG_US);
+    if (pages_are_missing(s, node, KEY))
+        sim_fail(s, "a replica keeps a version that nobody can repair");
+    expect_member(s, FIRST, 3, 0);
 }
 
 static const struct scene {
@@ -313,6 +370,9 @@ static const struct scene {
     {"hidden-type", play_hidden_type, 3, false, 60000, 1024},
     {"lapsed-expiry", play_lapsed_expiry, 3, false, 60000, 96},
     {"former-owner", play_former_owner, 3, false, 60000, 48},
+    {"lagging-third", play_lagging_third, 3, true, 60000, 48},
+    {"reset-pull", play_reset_pull, 3, false, 60000, 48},
+    {"lost-pages", play_lost_pages, 3, false, 4000, 48},
     {"rolled-back", play_rolled_back, 3, false, 60000, 48},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
