@@ -16,7 +16,7 @@ sys.path += [os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "int
 
 from every_type import KEPT, Coordination, EveryType
 from features import Traffic
-from lib import BUILD, Cluster, case, equal, eventually, finish, kill
+from lib import BUILD, Cluster, NoAnswer, case, equal, eventually, finish, kill
 from lib_backup import call, connect, contents, path, run, same, shard, tool, write
 from lib_runs import row_files, run_bytes
 from lib_shard_admin import replicas
@@ -135,15 +135,20 @@ def a_database_splits_while_both_builds_run():
     rolling.check_state(1)
 
 
+def node2_votes_everywhere():
+    for group in cluster.admin(1, "status")["groups"]:
+        seats = [(member["name"], member["role"], member["state"]) for member in group["members"]]
+        if ("node2", "voter", "ok") not in seats or group["state"] != "ok":
+            raise NoAnswer(f"a group is {group['state']}: {seats}")
+    return True
+
+
 @case
 def a_seed_node_that_has_lost_its_disk_returns_with_the_new_build():
     cluster.take_down(2, "stop")
     cluster.run("wipe", 2)
     cluster.bring_up(2, True)
-    eventually("it votes in every group", lambda: all(
-        any((member["name"], member["role"], member["state"]) == ("node2", "voter", "ok")
-            for member in group["members"]) and group["state"] == "ok"
-        for group in cluster.admin(1, "status")["groups"]))
+    eventually("it votes in every group", node2_votes_everywhere)
     rolling.check_state(2)
 
 
