@@ -21,13 +21,18 @@ RELEASE_PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-anti
 # The releases whose backups are tested.
 $(foreach n,5 6 7 8,build/release-$(RELEASE_$(n))/built): RELEASE_PROGRAMS += clockwise
 
+# Unpack the commit that is the rule's stem into the target's folder.
+define unpack_release
+@git cat-file -e '$*^{commit}' 2>/dev/null || { \
+  echo "commit $* is missing: the upgrade tests need a full clone (git fetch --unshallow)" >&2; exit 1; }
+@echo "  MAKE  release $*"
+$(Q)rm -rf $(@D) && mkdir -p $(@D) && git archive $* | tar -x -C $(@D)
+endef
+
 # A release's Makefile may append to the flag variables, so it must not inherit them from our command line. WARN= removes
 # its -Werror. Its LIBS are replaced by those that pkg-config found. -O0 saves most of the time.
 build/release-%/built: | check-headers
-	@git cat-file -e '$*^{commit}' 2>/dev/null || { \
-	  echo "commit $* is missing: make test-upgrade needs a full clone (git fetch --unshallow)" >&2; exit 1; }
-	@echo "  MAKE  release $*"
-	$(Q)rm -rf $(@D) && mkdir -p $(@D) && git archive $* | tar -x -C $(@D)
+	$(unpack_release)
 	$(Q)MAKEFLAGS= CC='$(CC) $(CPPFLAGS) $(PC_CFLAGS)' CFLAGS=-O0 make -s -j2 -C $(@D) V=1 SAN= LTO= WARN= \
 	  LIBS='$(BASE_LIBS) $(LUA_LIBS) $(ZLIB_LIBS) -lm $(LDLIBS)' \
 	  $(addprefix build/,$(RELEASE_PROGRAMS))

@@ -1,6 +1,7 @@
 """Debian hosts for the package test. Each boots systemd in systemd-nspawn, on a copy-on-write view of a root made by
 debootstrap. The mounts and the network are in namespaces of this process, so they vanish with it."""
 import atexit
+import contextlib
 import glob
 import os
 import re
@@ -9,6 +10,7 @@ import signal
 import subprocess
 import sys
 
+import lib_net
 from lib import ROOT, eventually
 
 TOP = os.path.join(ROOT, "build", "package")
@@ -19,7 +21,7 @@ PACKAGES = "systemd,systemd-sysv,dbus,procps,man-db,bash-completion,iproute2,nft
 NSPAWN = ["systemd-nspawn", "--quiet", "--settings=no", "--register=no", "--keep-unit", "--console=pipe"]
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root",
                "DEBIAN_FRONTEND": "noninteractive"}
-NAMES = ["db1", "db2", "db3", "db4"]
+NAMES = ["db1", "db2", "db3", "db4", "db5"]
 COMMAND_S = 900
 POINT = re.compile(r"^point \d+ at (\S+): ", re.M)
 
@@ -53,12 +55,13 @@ def prepare_base(deb):
         "apt-get update && apt-get install -y --download-only /tmp/clockwise.deb rclone ca-certificates")
 
 
-def enter(deb):
+def enter(*debs):
     """Prepare the root, and restart this script in mount and network namespaces of its own."""
     if os.geteuid() != 0:
         sys.exit("the package test boots containers, so it needs root")
     if "CLOCKWISE_ISOLATED" not in os.environ:
-        prepare_base(deb)
+        for deb in debs:
+            prepare_base(deb)
         os.environ["CLOCKWISE_ISOLATED"] = "1"
         os.execvp("unshare", ["unshare", "--mount", "--net", sys.executable, *sys.argv])
     set_up_namespaces()
@@ -166,6 +169,16 @@ class Host:
 
     def redis(self, words):
         return self.sh(f'redis-cli -p 7379 ${{CLOCKWISE_PASSWORD:+--no-auth-warning -a "$CLOCKWISE_PASSWORD"}} {words}')
+
+    @contextlib.contextmanager
+    def network(self):
+        """Within the block, this thread's 127.0.0.1 is the host's."""
+        with open("/proc/thread-self/ns/net") as own:
+            lib_net.enter(f"/run/netns/{self.name}")
+            try:
+                yield
+            finally:
+                lib_net.enter(f"/proc/self/fd/{own.fileno()}")
 
     def unit(self, name, instance="main"):
         """A property of a node's unit."""

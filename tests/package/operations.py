@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """The procedures of docs/operations.md as they are printed, on Debian hosts behind firewalls. Each case starts from the
-cluster that the one before has left.
+cluster that the one before has left. upgrade.py has the upgrade.
 
 usage: operations.py DEB"""
 import re
@@ -21,8 +21,7 @@ nft add rule inet filter input ct state established,related accept
 """
 
 hosts.enter(DEB)
-NEXT = hosts.next_version(DEB)
-db1, db2, db3, db4 = everyone = [hosts.Host(name) for name in hosts.NAMES]
+db1, db2, db3, db4 = everyone = [hosts.Host(name) for name in hosts.NAMES[:4]]
 seeds = [db1, db2, db3]
 
 
@@ -102,16 +101,6 @@ def three_hosts_form_a_cluster_even_if_one_has_run_alone():
 def the_nodes_restart_one_at_a_time():
     for host in seeds:
         host.sh(steps("Restart nodes one at a time")[0])
-        keys_are_there(host)
-
-
-@case
-def the_hosts_upgrade_one_at_a_time():
-    for host in seeds:
-        before = host.supervisor_pid()
-        host.receive(NEXT)
-        host.sh(steps("Upgrade")[0])
-        assert host.supervisor_pid() != before
         keys_are_there(host)
 
 
