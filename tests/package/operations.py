@@ -52,6 +52,10 @@ def await_member(name):
     eventually(f"db1 knows {name}", lambda: name in db1.sh("clockwise cluster status || true"))
 
 
+def await_health(text):
+    eventually(f"health says {text!r}", lambda: text in db4.sh("clockwise health || true"))
+
+
 def await_ring_of(count):
     eventually(f"{count} members", lambda: f"OK: {count} of {count} nodes" in db1.sh(WAIT), 600)
 
@@ -213,8 +217,9 @@ def the_backup_unit_writes_through_rclone_and_adds_a_last_point_when_it_stops():
     db2.write("/etc/clockwise/rclone.conf", "[s3]\ntype = webdav\nurl = http://localhost:8080\n")
     db2.sh(start)
     eventually("a failure", lambda: db2.succeeds("journalctl -u clockwise-backup@main | grep 'cannot list it'"))
+    await_health("the first recovery point of rclone:s3:backups/clockwise has been missing")
     db2.sh("systemd-run rclone serve webdav --addr localhost:8080 /srv")
-    eventually("health shows the point", lambda: "rclone:s3:backups/clockwise" in db4.sh("clockwise health || true"))
+    await_health("the last recovery point of rclone:s3:backups/clockwise")
     equal(db1.redis("-n 1 SET last write"), "OK")
     equal(db2.sh("systemctl stop clockwise-backup@main; systemctl show -P Result clockwise-backup@main"), "success")
     last, = eventually("the last point", lambda: db2.recovery_points()[1:])
