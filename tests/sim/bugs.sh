@@ -150,8 +150,8 @@ JOIN_ALWAYS_STORED 40 : the replicas never stop joining|still writes after heali
 REMOVED_TREE_IGNORED 100 : has .*, and its history gives
 PATCH_NOT_SENT 6 : failed with NOQUORUM although nothing is broken
 LAG_NOT_TOLD 40 : no order of 1 requests explains
-PATCH_DROPPED 6 : no order of 0 requests explains
-PATCH_RAISES_VECTOR 6 : no order of 0 requests explains
+PATCH_DROPPED 6 --scene late-patch : the scene has lost an acknowledged member
+PATCH_RAISES_VECTOR 6 --scene late-patch : with a patch has .*, and its history gives
 PATCH_OMITS_REMOVED_TREE 6 --scene removed-tree : has .*, and its history gives
 PULL_NOT_AWAITED 6 --scene removed-tree : failed with NOQUORUM
 QUERY_BEHIND 40 : runs the query of request .* on an older version

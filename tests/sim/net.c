@@ -106,6 +106,10 @@ static void deliver(struct sim *s, const struct event *e)
     }
     sim_trace(s, msg_name((int)f->m.kind), f->from_node * 10u + f->from_worker,
               f->to_node * 10u + f->to_worker, e->a);
+    /* Any message is a sign of life, as in link_out_heard(). The distant races rely on that. The other runs wait for the PONG, which is
+     * the worse case. */
+    if (s->commands && s->conf.leaf_bytes != 0 && s->net.site != 0)
+        s->net.stream[f->to_node][f->to_worker][f->from_node][f->from_worker].doubted_at = 0;
     worker_message(to, f->from_node, f->from_worker, &f->m);
     free(f);
 }
