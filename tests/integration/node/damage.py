@@ -299,7 +299,7 @@ def lock_files_that_are_overwritten_cost_each_worker_a_new_start_and_no_vnode_it
             return False
 
     def deaths():
-        return re.findall(r"^worker-\d+: PANIC: vnode \d+: lock.mdb was overwritten", three.log(2)[mark:], re.M)
+        return re.findall(r"clockwised: worker \d+ .* died .*: lock.mdb was overwritten", three.log(2)[mark:])
 
     eventually("the workers to start again", lambda: serves() and len(deaths()) == three.workers)
     eventually("the node to serve", lambda: three.ready(2) and serves())
