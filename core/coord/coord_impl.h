@@ -121,6 +121,7 @@ struct ack {
     uint32_t flags;  /* enum put_result_flags; ACK_READ: enum read_flags */
     uint32_t repair; /* ACK_MERGE: its number */
     uint8_t kind;    /* enum ack_kind */
+    uint8_t status;  /* ACK_READ: what the replica lacks, as in READ_DONE */
 };
 
 struct acks {

@@ -407,8 +407,9 @@ static int answer_durable(struct coord *c, const struct asker *asker, uint32_t f
     if (c->last_lsn <= c->acks.done || m->digest == 0 || blocks > c->holds.count / 2 ||
         COORD_BUG(SHOWN_BEFORE_DURABLE))
         return 1;
-    if (m->status != 0 || acks_full(&c->acks) || blocks > c->holds.free)
+    if (acks_full(&c->acks) || blocks > c->holds.free)
         return -ERR_BUSY;
+    ack.status = (uint8_t)m->status;
     ack.context = hold_nothing();
     ack.old = hold_keep(&c->holds, m->object);
     ack_push(c, &c->acks, &ack);

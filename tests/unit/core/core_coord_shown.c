@@ -5,6 +5,10 @@
 
 #include <cmocka.h>
 
+#include "core/coord/coord_impl.h"
+#include "core/large/large.h"
+#include "core/object/object_patch.h"
+#include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
 
 static const struct quorum_rule rule = {.n = 3, .r = 2, .w = 1, .blocking_repair = true};
@@ -52,6 +56,46 @@ static void a_replica_tells_what_it_has_once_that_is_on_disk(void **state)
     kit_sync(replica);
     assert_int_equal(count_answers(k, 7, false), 1);
     assert_int_equal(count_answers(k, 8, true), 1);
+    kit_settle(k);
+    kit_free(k);
+}
+
+static int find_no_page(void *arg, uint32_t partition, const struct position *pos,
+                        const uint8_t *id, struct slice *bytes)
+{
+    (void)arg, (void)partition, (void)pos, (void)id, (void)bytes;
+    return -ERR_NOTFOUND;
+}
+
+static void a_fallback_with_a_marker_answers_after_its_sync(void **state)
+{
+    struct kit *k = kit_new(4, 1, rule, views, 1);
+    struct kit_node *writer = kit_owner(k, kit_walk(k, 0, 0), 0);
+    struct kit_node *fallback = kit_owner(k, kit_walk(k, 0, 3), 0);
+    struct slice key = slice_str(k->keys[0]);
+    struct msg read = {.kind = MSG_READ,
+                       .u.READ = {.request = 7, .epoch = 1, .flags = READ_DURABLE, .key = key}};
+    struct request_id refused = {
+        .id = RECEIPT_MARKER_ID, .dot = {1, 1}, .time = (k->wall_ms + 1000) << 16};
+    uint8_t key_room[RECEIPT_KEY], room[RECEIPT_BYTES];
+    struct position pos = position_of(key);
+    struct slice marker_key = receipt_key(&pos, RECEIPT_MARKER_ID, key_room);
+    struct position marker_pos = position_of(marker_key);
+    uint64_t *lsn = &fallback->coord->last_lsn;
+
+    (void)state;
+    assert_int_equal(kit_put(k, writer, 0, (struct msg_PUT){.key = key, .value = key}), 0);
+    kit_settle(k);
+    kit_store(fallback, 0, &marker_pos, receipt_encode(marker_key, &refused, room), false, lsn);
+    kit_store(fallback, 0, &pos, writer->records[0].bytes, false, lsn);
+    fallback->coord->protocol = PROTOCOL_FALLBACK_PAGES;
+    fallback->coord->host.page_get = find_no_page;
+    coord_receive(fallback->coord, writer->member, 0, &read, k->now_us, k->wall_ms);
+    assert_int_equal(k->message_count, 0);
+    kit_sync(fallback);
+    assert_int_equal(k->message_count, 1);
+    assert_int_equal(k->messages[0].m.u.READ_DONE.status, -LARGE_LACKS_PAGES);
+    assert_true(k->messages[0].m.u.READ_DONE.object.len > 0);
     kit_settle(k);
     kit_free(k);
 }
@@ -137,6 +181,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_read_outlasts_the_purge_of_its_key),
         cmocka_unit_test(a_replica_tells_what_it_has_once_that_is_on_disk),
+        cmocka_unit_test(a_fallback_with_a_marker_answers_after_its_sync),
         cmocka_unit_test(an_acknowledgement_that_comes_twice_is_none_of_a_later_repair),
     };
 
