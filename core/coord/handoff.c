@@ -29,8 +29,9 @@ enum {
 #define POSTPONED_US_PER_BYTE 100
 #define POSTPONED_MOST_US     8000000
 
-/* If a slow link has carried such an object, its target rests for so many times as long as that took. */
-#define POSTPONED_TRANSITS 2
+/* If a slow link has carried such an object, its target rests for so many times as long as that took.
+ * Two primaries may each have to pull as much over that link. */
+#define POSTPONED_TRANSITS 4
 
 #define FIRST_WINDOW_BYTES (128u << 10)
 
