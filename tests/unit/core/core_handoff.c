@@ -450,14 +450,14 @@ static void a_new_view_repeats_nothing_on_a_slow_link(void **state)
 
     (void)state;
     memset(w->hint + 1, 0, HINTS - 1);
-    for (uint64_t now = 50000; now < 2500000; now += 50000) {
+    for (uint64_t now = 50000; now < 4500000; now += 50000) {
         handoff_set_view(w->h, &w->view, &w->index);
         handoff_tick(w->h, w->saturated_us = now);
         if (now == 1000000)
             answer(w, 0, ERR_AGAIN, now);
     }
     assert_int_equal(w->sent, 1);
-    run(w, 2500000, 3500000);
+    run(w, 4500000, 5500000);
     assert_int_equal(left(w), 0);
 }
 
