@@ -6,7 +6,7 @@
 #define SETTLE_US       (120 * SECOND)
 #define RETURN_US       (10 * SECOND) /* from the end of a cut until every node is alive everywhere */
 #define DETECT_US       (60 * SECOND) /* from the start of a cut until all beyond it are faulty */
-#define KILLS           12
+#define KILLS           36
 #define KILLED_US       (3 * SECOND) /* the mean until a killed node is faulty in its data centre */
 #define BOOTSTRAPPED_US (20 * SECOND)
 
