@@ -53,6 +53,7 @@ void coord_put_targets(struct coord *c, const struct place *p, const struct msg_
             uint8_t dw = coord_wanted(put->dw, p->rule->dw, n);
 
             setup->also = bits;
+            setup->next_list = p->phase >= RING_SWITCHED ? setup->counted : bits;
             setup->also_w = w > dw ? w : dw;
             setup->also_w = setup->also_w > 0 ? setup->also_w : 1;
             setup->also_pw = coord_wanted(put->pw, p->rule->pw, n);

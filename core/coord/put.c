@@ -252,6 +252,16 @@ static bool try_later(struct put *p, uint64_t now_us)
     return true;
 }
 
+/* An old primary that knows that the ring change is complete accepts only objects with a hint. */
+static uint8_t hint_of_retry(const struct put *p, uint8_t target)
+{
+    uint32_t next = p->setup.next_list;
+
+    if (target >= p->setup.primaries || next == 0 || (next >> target & 1) != 0)
+        return p->holds_for[target];
+    return (uint8_t)__builtin_ctz(next);
+}
+
 static void try_again(struct put *p, uint64_t now_us, struct put_actions *actions)
 {
     p->again_us = UINT64_MAX;
@@ -259,7 +269,7 @@ static void try_again(struct put *p, uint64_t now_us, struct put_actions *action
         if (p->state[i] != PUT_TARGET_FAILED)
             continue;
         p->state[i] = PUT_TARGET_IDLE;
-        send_to(p, i, p->holds_for[i], now_us, actions);
+        send_to(p, i, hint_of_retry(p, i), now_us, actions);
     }
 }
 

@@ -54,8 +54,10 @@ struct put_setup {
     uint32_t
         also; /* bits of those of a second list, in which also_w and also_pw are wanted; or 0 */
     uint8_t also_w, also_pw;
-    uint32_t suspects;   /* bits of indices silent lately: sent to, but not waited for */
-    uint32_t avoided;    /* degraded: not awaited beyond the quorum */
+    uint32_t
+        next_list;     /* `counted` or `also`: the one that outlasts the change; 0 without `also` */
+    uint32_t suspects; /* bits of indices silent lately: sent to, but not waited for */
+    uint32_t avoided;  /* degraded: not awaited beyond the quorum */
     uint64_t replica_us; /* silence after which a replica is late */
     uint64_t again_us; /* too few are left to make W: those who could not be reached are tried again
                             after so long, ... */
