@@ -274,7 +274,7 @@ check:
 # The ordinary build has checked the warnings. gold links the unit tests in less than half the time.
 ci-builds: releases
 	@$(MAKE) --no-print-directory WERROR= tsan-units
-	@$(MAKE) --no-print-directory -j2 WERROR= SAN=address,undefined units \
+	@$(MAKE) --no-print-directory -j2 WERROR= SAN=address,undefined chosen-units \
 	  LDFLAGS='$(if $(shell command -v ld.gold),-fuse-ld=gold) $(LDFLAGS)'
 
 test-all:
@@ -299,7 +299,10 @@ test-defaults: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test $(BUILD) defaults
 
-test-units: units
+.PHONY: chosen-units
+chosen-units: programs $(filter-out $(UNITS_LEFT_OUT:%=$(BUILD)/tests/%),$(UNIT))
+
+test-units: chosen-units
 	@scripts/test $(BUILD) unit $(UNITS_LEFT_OUT:%=--without unit/%)
 
 asan:
