@@ -6,7 +6,7 @@ import shutil
 import subprocess
 from typing import Any
 
-from lib import BUILD, Cluster, Error, case, equal, eventually, finish
+from lib import BUILD, Cluster, Error, case, despite_deletions, equal, eventually, finish
 from lib_backup import call, contents, path, points, same, shard, tool, write
 
 OPTIONS = ["partitions=8", "databases=4", "allow_flush=yes", "request_timeout=60s"]
@@ -41,7 +41,7 @@ def grow_log(megabytes: int) -> None:
 
 
 def log_bytes() -> int:
-    return sum(map(os.path.getsize, glob.glob(f"{node.data_dir(1)}/groups/{PLAIN}/*.log")))
+    return despite_deletions(lambda: sum(map(os.path.getsize, glob.glob(f"{node.data_dir(1)}/groups/{PLAIN}/*.log"))))
 
 
 @case

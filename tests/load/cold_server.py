@@ -15,7 +15,7 @@ from typing import Any
 from backup import TOOL, port
 from cold_disk import Evictor, SlowDisk, must
 from growth_meter import connect
-from lib import Redis
+from lib import Redis, despite_deletions
 from linearizable import running
 from systems import LOAD, Clockwise, Kvrocks, System, wait_for
 
@@ -112,10 +112,9 @@ class Server:
         """By the name of the thread. An event loop has that of its program."""
         faults: collections.Counter[str] = collections.Counter()
         for pid in self.system.pids():
-            with contextlib.suppress(OSError):
-                for path in Path(f"/proc/{pid}/task").glob("*/stat"):
-                    name, fields = path.read_text().split("(", 1)[1].rsplit(")", 1)
-                    faults[name] += int(fields.split()[9])
+            for stat in despite_deletions(lambda: [p.read_text() for p in Path(f"/proc/{pid}/task").glob("*/stat")]):
+                name, fields = stat.split("(", 1)[1].rsplit(")", 1)
+                faults[name] += int(fields.split()[9])
         return faults
 
     @contextlib.contextmanager

@@ -5,6 +5,7 @@ import time
 from argparse import Namespace
 from pathlib import Path
 
+from lib import despite_deletions
 from linearizable import Report, running
 from systems import Clockwise
 
@@ -18,7 +19,7 @@ def threads(system: Clockwise) -> dict[Path, tuple[int, int]]:
     """Nanoseconds on a CPU and times scheduled, of each thread of all processes. Clock ticks would be too coarse."""
     found = {}
     for pid in system.pids():
-        for path in Path(f"/proc/{pid}/task").glob("*/schedstat"):
+        for path in despite_deletions(lambda: list(Path(f"/proc/{pid}/task").glob("*/schedstat"))):
             with contextlib.suppress(OSError):
                 ran, _, times = map(int, path.read_text().split())
                 found[path] = ran, times
@@ -47,7 +48,7 @@ def empty(args: Namespace, report: Report) -> None:
     with running(Clockwise("clockwise", 1, WORKERS)) as system:
         time.sleep(SETTLE_S)
         cpu, wakeups = watch(system, seconds)
-        files = [os.lstat(path) for path in Path(system.dir, "1", "data").rglob("*")]
+        files = despite_deletions(lambda: [os.lstat(path) for path in Path(system.dir, "1", "data").rglob("*")])
     used, apparent = sum(f.st_blocks * 512 for f in files) / 2**20, sum(f.st_size for f in files) / 2**20
     label = f"{'empty':16} {f'clockwise, {WORKERS} workers':34}"
     print(f"{label} idle CPU {cpu:.2f} % of a core ({verdict(cpu, CPU_FLOOR_PERCENT)}; aim {CPU_AIM_PERCENT}), "

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from linearizable import Report
 from systems import BUILD, installed
-from lib import free_port
+from lib import despite_deletions, free_port
 
 SETTLE_S = 2  # for files that are prepared in the background
 AIM_MS, FLOOR_MIB, AIM_MIB = 100, 24, 4
@@ -38,7 +38,8 @@ def measure(command: list[str], port: int) -> tuple[float, float]:
                 if reply != b"+OK\r\n":
                     raise RuntimeError(f"the first write to {command[0]} has failed: {reply!r}")
                 time.sleep(SETTLE_S)
-                return took * 1000, sum(path.lstat().st_blocks for path in Path(folder).rglob("*")) / 2048
+                blocks = despite_deletions(lambda: sum(path.lstat().st_blocks for path in Path(folder).rglob("*")))
+                return took * 1000, blocks / 2048
             finally:
                 server.terminate()
 

@@ -6,7 +6,7 @@ import threading
 import time
 from pathlib import Path
 
-from lib import Redis
+from lib import Redis, despite_deletions
 from lib_evict import evict_files
 from peers import QUIET_S, is_flushed
 from systems import Clockwise, Kvrocks, System, wait_for
@@ -106,7 +106,7 @@ def evict_rows(system: System) -> None:
 
 def cache_rows(system: System) -> None:
     buffer = bytearray(1 << 20)
-    for path in Path(system.dir).rglob(row_files(system)):
+    for path in despite_deletions(lambda: list(Path(system.dir).rglob(row_files(system)))):
         with contextlib.suppress(FileNotFoundError), open(path, "rb", buffering=0) as f:
             # Readahead may create large folios, and a later write of one page would count as the whole folio.
             os.posix_fadvise(f.fileno(), 0, 0, os.POSIX_FADV_RANDOM)

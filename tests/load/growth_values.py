@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from growth_meter import DRAIN_S, Meter, cache_rows, connect, drain, file_bytes
-from lib import BUILD
+from lib import BUILD, despite_deletions
 from linearizable import Report, running, show
 from systems import Clockwise, Kvrocks, System, command, wait_for
 
@@ -48,7 +48,7 @@ def stored_bytes(system: System, database: int) -> int:
     if isinstance(system, Kvrocks):
         return file_bytes(system, "*.sst")
     folder = Path(system.dir, "1", "data", f"groups/{database}" if database else "vnodes")
-    return sum(path.stat().st_blocks * 512 for path in folder.rglob("data.mdb"))
+    return despite_deletions(lambda: sum(path.stat().st_blocks * 512 for path in folder.rglob("data.mdb")))
 
 
 def database_of(name: str) -> int:

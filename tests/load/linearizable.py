@@ -12,7 +12,7 @@ from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from lib import Error, Redis
+from lib import Error, Redis, despite_deletions
 from systems import Clockwise, Etcd, RedisServer, System, can_speak_etcd, wait_for
 
 Report = list[dict[str, Any]]
@@ -347,8 +347,8 @@ def failover(args: Namespace, report: Report) -> None:
 
 
 def disk_bytes(folder: str) -> int:
-    return sum(os.lstat(os.path.join(parent, name)).st_blocks * 512
-               for parent, folders, files in os.walk(folder) for name in folders + files)
+    return despite_deletions(lambda: sum(os.lstat(os.path.join(parent, name)).st_blocks * 512
+                                         for parent, folders, files in os.walk(folder) for name in folders + files))
 
 
 def footprints(databases: int) -> list[tuple[int, int]]:

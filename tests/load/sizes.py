@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from empty import scheduled
-from lib import Error, Redis
+from lib import Error, Redis, despite_deletions
 from linearizable import Report, running
 from systems import Clockwise, wait_for
 
@@ -252,10 +252,8 @@ def measure(workload: Callable[[Run, int], None], size: int) -> dict[str, float]
         finally:
             done.set()
             watcher.join()
-        disk = 0
-        for path in Path(system.dir, "1", "data").rglob("*"):
-            with contextlib.suppress(OSError):
-                disk += os.lstat(path).st_blocks * 512
+        data = Path(system.dir, "1", "data")
+        disk = despite_deletions(lambda: sum(os.lstat(path).st_blocks * 512 for path in data.rglob("*")))
     return {"size": size, "cpu_us": run.cost_us, "memory_mib": peak / MIB, "disk_mib": disk / MIB}
 
 

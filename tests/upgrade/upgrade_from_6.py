@@ -16,7 +16,7 @@ sys.path += [os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "int
 
 from every_type import KEPT, Coordination, EveryType
 from features import Traffic
-from lib import BUILD, Cluster, NoAnswer, case, equal, eventually, finish, kill
+from lib import BUILD, Cluster, NoAnswer, case, despite_deletions, equal, eventually, finish, kill
 from lib_backup import call, connect, contents, path, run, same, shard, tool, write
 from lib_runs import row_files, run_bytes
 from lib_shard_admin import replicas
@@ -216,8 +216,9 @@ def home_leader():
 
 def has_logged_commit(k):
     """Only the commit names the key. The script's request is not logged."""
-    return any(PAIR[0].encode() in file.read_bytes()
-               for file in Path(cluster.data_dir(k), "groups", "1").rglob("*") if file.is_file())
+    folder = Path(cluster.data_dir(k), "groups", "1")
+    return despite_deletions(
+        lambda: any(PAIR[0].encode() in file.read_bytes() for file in folder.rglob("*") if file.is_file()))
 
 
 @case

@@ -16,7 +16,7 @@ sys.path += [os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "int
 from catalog import FILE_PASSWORD, Catalog, write_acl_file
 from every_type import LATER, EveryType, expect
 from features import Traffic
-from lib import BUILD, Cluster, Redis, case, equal, eventually, finish
+from lib import BUILD, Cluster, Redis, case, despite_deletions, equal, eventually, finish
 from lib_backup import call, connect, path, run, same, tool, write
 from lib_runs import conversions, row_files
 from load import Key, Load
@@ -133,8 +133,8 @@ def has_stages(database, stages):
 
 
 def last_flush(k, database):
-    with contextlib.suppress(FileNotFoundError):  # a compaction replaces the file
-        return max((os.stat(file).st_mtime_ns for file in row_files(cluster.data_dir(k), database)), default=0)
+    return despite_deletions(
+        lambda: max((os.stat(file).st_mtime_ns for file in row_files(cluster.data_dir(k), database)), default=0))
 
 
 def check_stages():

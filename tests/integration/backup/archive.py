@@ -8,7 +8,7 @@ import signal
 import time
 from pathlib import Path
 
-from lib import Cluster, case, equal, eventually, finish
+from lib import Cluster, case, despite_deletions, equal, eventually, finish
 from lib_archive import add_point, following, points, strings
 from lib_backup import MARKER, call, contents, path, running, same, shard, tool, write
 
@@ -191,10 +191,12 @@ def manifests_are_merged_and_keep_removes_only_what_no_point_needs() -> None:
 
 @case
 def no_point_overlaps_a_restore_of_database_0() -> None:
+    def indexes() -> set[Path]:
+        return set(Path(path("cache")).rglob("*.keys.*"))
     write(FROM, 0, [("SET", f"slow:{i}", bytes(10000)) for i in range(200)])
-    known = set(Path(path("cache")).rglob("*.keys.*"))
+    known = indexes()
     with running(FROM, "backup", "--incremental", path("overlap"), "--rate", "200kb") as backup:
-        eventually("the scan has begun", lambda: set(Path(path("cache")).rglob("*.keys.*")) - known)
+        eventually("the scan has begun", lambda: despite_deletions(indexes) - known)
         backup.send_signal(signal.SIGSTOP)
         write(FROM, 0, [("SET", MARKER, 1), ("DEL", MARKER), *(("DEL", f"slow:{i}") for i in range(200))])
         backup.send_signal(signal.SIGCONT)

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from lib import Cluster, case, equal, eventually, finish
+from lib import Cluster, case, despite_deletions, equal, eventually, finish
 from lib_archive import add_point, following, points, strings
 from lib_backup import MARKER, call, path, same, shard, tool, write
 
@@ -80,7 +80,7 @@ def the_packs_of_a_killed_copy_are_deleted() -> None:
     fill(1, 24, 1 << 20)
 
     def sizes() -> list[int]:
-        return [pack.stat().st_size for pack in Path(archive).glob("packs/*.pack")]
+        return despite_deletions(lambda: [pack.stat().st_size for pack in Path(archive).glob("packs/*.pack")])
     with following(FROM, archive, "100ms", "--new-base", "--rate", "8mb"):
         eventually("a pack is stored", lambda: max(sizes()) > 8 << 20)
     tool(FROM, "backup", "--keep", "7d", archive)

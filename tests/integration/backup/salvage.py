@@ -9,7 +9,7 @@ import struct
 import subprocess
 from pathlib import Path
 
-from lib import BUILD, Cluster, alive, case, equal, eventually, finish, kill_together
+from lib import BUILD, Cluster, alive, case, despite_deletions, equal, eventually, finish, kill_together
 from lib_backup import call, contents, path, run, same, shard, tool, write
 from lib_runs import padded, run_bytes
 
@@ -197,7 +197,8 @@ def a_killed_salvage_can_be_repeated_also_after_a_start():
             node.run("stop", 1)
         equal(listed(salvage("--yes")), set())
         start_without(wanted, ())
-        equal([p for p in DATA.rglob("*.new") if "quarantine" not in p.parts and p.is_dir()], [])
+        drafts = despite_deletions(lambda: list(DATA.rglob("*.new")))
+        equal([p for p in drafts if "quarantine" not in p.parts and p.is_dir()], [])
 
 
 @case
@@ -281,7 +282,7 @@ def a_replica_with_others_is_left_to_its_leader():
 
     def logs():
         return b"".join(p.read_bytes() for p in sorted(data.glob("groups/1/*.log")))
-    eventually("node 3 has the write", lambda: b"<value>" in logs())
+    eventually("node 3 has the write", lambda: b"<value>" in despite_deletions(logs))
     three.run("stop", 3)
     damage("groups/1/*.log", b"<value>", data=data)
     before = logs()

@@ -7,7 +7,7 @@ import subprocess
 import threading
 from typing import Any
 
-from lib import BUILD, Cluster, Error, case, equal, eventually, finish
+from lib import BUILD, Cluster, Error, case, despite_deletions, equal, eventually, finish
 from lib_backup import Command, call, connect, contents, path, run, running, same, shard, tool, write
 
 # For each database, the shards at the source and at the target.
@@ -94,7 +94,7 @@ def is_loading(database: int) -> bool:
 
 def size_of(name: str) -> int:
     file = os.path.join(BACKUP, name)
-    return os.path.getsize(file) if os.path.exists(file) else 0
+    return despite_deletions(lambda: os.path.getsize(file) if os.path.exists(file) else 0)
 
 
 @case

@@ -6,7 +6,7 @@ import struct
 import subprocess
 from pathlib import Path
 
-from lib import BUILD, Cluster, alive, case, equal, eventually, finish, kill, kill_together
+from lib import BUILD, Cluster, alive, case, despite_deletions, equal, eventually, finish, kill, kill_together
 from lib_backup import path, run, shard, tool, write
 
 OPTIONS = ["partitions=8", "databases=2", "request_timeout=60s", "segment_size=1mb"]
@@ -36,7 +36,7 @@ def share(cluster, nodes=(1,)):
 
 def members(data=DATA):
     """The replicas whose control files name a shared log, with the segment and offset up to which they are synced."""
-    controls = {file.parent: file.read_bytes() for file in data.glob("groups/*/control")}
+    controls = despite_deletions(lambda: {file.parent: file.read_bytes() for file in data.glob("groups/*/control")})
     return {folder: struct.unpack_from("<QQ", control, 48) for folder, control in controls.items()
             if any(control[17:24])}
 

@@ -3,7 +3,7 @@
 import os
 import random
 
-from lib import Cluster, case, equal, eventually, finish
+from lib import Cluster, case, despite_deletions, equal, eventually, finish
 from lib_backup import call, connect, path, run, same, shard, tool, write
 from lib_runs import row_files, run_bytes
 
@@ -53,7 +53,8 @@ def await_runs(k, database):
 
 
 def disk_bytes(database):
-    return sum(os.stat(file).st_blocks * 512 for file in row_files(cluster.data_dir(1), database))
+    return despite_deletions(
+        lambda: sum(os.stat(file).st_blocks * 512 for file in row_files(cluster.data_dir(1), database)))
 
 
 @case

@@ -6,7 +6,7 @@ import select
 from pathlib import Path
 
 import lib_redis_server
-from lib import Cluster, Error, Redis, case, equal, eventually, finish, skip
+from lib import Cluster, Error, Redis, case, despite_deletions, equal, eventually, finish, skip
 from lib_failover import OPTIONS, connect, healthy_leader, others
 
 SEED = int(os.environ.get("SEED", "1"))
@@ -247,7 +247,7 @@ def script_kill_stops_and_undoes_a_script_from_any_node():
 
 
 def unnamed_threads():
-    names = [[path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/comm")]
+    names = [despite_deletions(lambda: [path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/comm")])
              for k in (1, 2, 3) for role, pid in cluster.children(k).items() if role.startswith("worker")]
     equal(len(names), 3)
     return sum(threads.count(threads[0]) for threads in names)

@@ -163,6 +163,17 @@ def eventually(what, condition, seconds=PATIENCE_S):
         time.sleep(min(0.005 + waited / 5, 0.2))
 
 
+def despite_deletions(read):
+    """The result of read(), which lists and then uses the files or threads of a running process. If one of them
+    vanishes, read() starts again: skipping it would miss a renamed file. Path.rglob() alone can fail that way too."""
+    def attempt():
+        try:
+            return [read()]
+        except (FileNotFoundError, ProcessLookupError, shutil.Error) as error:
+            raise NoAnswer(error) from error
+    return eventually("all listed files are read", attempt)[0]
+
+
 def equal(got, want, what=""):
     if got != want:
         raise AssertionError(f"{what} got {got!r}, want {want!r}")

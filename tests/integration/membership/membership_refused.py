@@ -4,7 +4,7 @@ import os
 import shutil
 import subprocess
 
-from lib import BUILD, Cluster, Error, case, equal, eventually, finish, free_port
+from lib import BUILD, Cluster, Error, case, despite_deletions, equal, eventually, finish, free_port
 
 NEW = 4
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
@@ -77,7 +77,7 @@ def one_with_the_name_of_another():
 @case
 def one_with_a_copy_of_anothers_data():
     shutil.rmtree(cluster.data_dir(NEW), ignore_errors=True)
-    shutil.copytree(cluster.data_dir(2), cluster.data_dir(NEW))
+    despite_deletions(lambda: shutil.copytree(cluster.data_dir(2), cluster.data_dir(NEW), dirs_exist_ok=True))
     is_refused("it has the node ID of 'node2'", "[node]", "[node]")
 
 

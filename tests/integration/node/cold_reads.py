@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Reads of data that is not in memory go to the read pool, in both kinds of database. Each value has a page of its own,
 and each case its own keys."""
+import contextlib
 import glob
 import os
 import subprocess
@@ -71,7 +72,7 @@ def fill_and_evict() -> None:
         flush = [os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(node)), "compact"]
         subprocess.run(flush, check=True, capture_output=True, timeout=120)
     for path in glob.glob(cluster.dir + "/**/data.mdb", recursive=True):
-        with open(path, "rb") as f:
+        with contextlib.suppress(FileNotFoundError), open(path, "rb") as f:
             os.posix_fadvise(f.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
     # The leader's lookups have marked pages of "first" as resident. It learns of their eviction only by a fault, which
     # clears all its marks.

@@ -7,7 +7,7 @@ import os
 import pathlib
 import subprocess
 
-from lib import BUILD, SANITIZED, Cluster, Redis, case, equal, eventually, finish, kill
+from lib import BUILD, SANITIZED, Cluster, Redis, case, despite_deletions, equal, eventually, finish, kill
 
 MIB = 1 << 20
 VALUE = os.urandom(20000)
@@ -27,7 +27,8 @@ def connect(db: int) -> Redis:
 
 def disk_bytes(db: int) -> int:
     pattern = "vnodes/*/data.mdb" if db == 0 else f"groups/{db}/rows-*[0-9a-f]/data.mdb"
-    return sum(os.stat(path).st_blocks * 512 for path in glob.glob(os.path.join(DATA, pattern)))
+    return despite_deletions(
+        lambda: sum(os.stat(path).st_blocks * 512 for path in glob.glob(os.path.join(DATA, pattern))))
 
 
 def copies() -> list[str]:

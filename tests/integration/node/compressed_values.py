@@ -7,7 +7,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from lib import BUILD, Cluster, case, equal, eventually, finish
+from lib import BUILD, Cluster, case, despite_deletions, equal, eventually, finish
 from lib_runs import row_files
 
 dice = random.Random(int(os.environ.get("SEED", 1)))
@@ -44,7 +44,7 @@ def sizes(k, db):
 
 
 def disk_bytes(db):
-    return sum(os.stat(file).st_blocks * 512 for file in row_files(cluster.data_dir(1), db))
+    return despite_deletions(lambda: sum(os.stat(file).st_blocks * 512 for file in row_files(cluster.data_dir(1), db)))
 
 
 def replies():

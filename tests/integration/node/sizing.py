@@ -9,7 +9,8 @@ import subprocess
 import time
 from pathlib import Path
 
-from lib import BUILD, SANITIZED, Cluster, background_case, case, equal, eventually, finish, kill, skip
+from lib import (BUILD, SANITIZED, Cluster, background_case, case, despite_deletions, equal, eventually,
+                 finish, kill, skip)
 
 WORKERS = 16
 ALONE = ["n=1", "r=1", "w=1"]
@@ -95,11 +96,11 @@ def every_thread_of_a_worker_prefers_the_memory_of_its_cpu():
     for worker in cluster.dump(1)["workers"]:
         pid = cluster.children(1)[f"worker-{worker['index']}"]
         node = glob.glob(f"/sys/devices/system/cpu/cpu{worker['cpu']}/node*")[0].rsplit("node", 1)[1]
-        threads = glob.glob(f"/proc/{pid}/task/*/numa_maps")
+        texts = despite_deletions(lambda: [path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/numa_maps")])
+        threads = list(filter(None, texts))  # a thread that is exiting has no memory
         assert len(threads) > 1
-        for path in threads:
-            with open(path) as f:
-                maps = [line.split() for line in f]
+        for text in threads:
+            maps = [line.split() for line in text.splitlines()]
             equal({words[1] for words in maps}, {f"prefer:{node}"})
             own = next(words for words in maps if f"/worker-{worker['index']}.seg " in " ".join(words))
             assert any(word.startswith(f"N{node}=") for word in own), own
@@ -113,7 +114,7 @@ with open("/proc/self/status") as status:
 
 
 def journals(node):
-    return sorted(map(os.path.getsize, glob.glob(os.path.join(node.data_dir(1), "journal", "*", "*.wal"))))
+    return despite_deletions(lambda: sorted(map(os.path.getsize, glob.glob(f"{node.data_dir(1)}/journal/*/*.wal"))))
 
 
 @case

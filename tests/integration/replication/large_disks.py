@@ -8,7 +8,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from lib import BUILD, Error, Redis, case, equal, eventually, finish
+from lib import BUILD, Error, Redis, case, despite_deletions, equal, eventually, finish
 from lib_failover import counter
 from lib_http import Cluster
 from lib_paged import OPTIONS, await_agreement, await_in_sync, fill, primaries, wipe, written
@@ -47,7 +47,8 @@ def stop_and_damage(cluster: Cluster, k: int, value: bytes, filler: str = "fille
             return not any(value[:24] in p.read_bytes() for p in Path(cluster.data_dir(k), "journal").rglob("*.wal"))
         return False
 
-    eventually("the page is flushed", lambda: any(value[:24] in p.read_bytes() for p in vnode_files(cluster, k)))
+    eventually("the page is flushed",
+               lambda: despite_deletions(lambda: any(value[:24] in p.read_bytes() for p in vnode_files(cluster, k))))
     eventually("no replay can restore it", has_left_the_journal)
     cluster.run("stop", k)
     for path in vnode_files(cluster, k):

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import lib_http
-from lib import BUILD, PATIENCE_S, Error, case, equal, eventually, finish, skip
+from lib import BUILD, PATIENCE_S, Error, case, despite_deletions, equal, eventually, finish, skip
 from lib_shard_admin import FAST, call, finish_sharding, shard_map, tool, tool_command
 
 CLONE_NEWNS = 0x20000
@@ -66,7 +66,7 @@ def copying(where: lib_http.Cluster, database: int, count: int, **options: Any) 
 
 def file_bytes(k: int, group: int) -> int:
     pattern = os.path.join(cluster.data_dir(k), "groups", str(group), "**", "data.mdb")
-    return sum(os.stat(path).st_blocks * 512 for path in glob.glob(pattern, recursive=True))
+    return despite_deletions(lambda: sum(os.stat(path).st_blocks * 512 for path in glob.glob(pattern, recursive=True)))
 
 
 def commit(*change: str) -> None:

@@ -8,7 +8,7 @@ import signal
 import time
 from pathlib import Path
 
-from lib import Cluster, Redis, case, equal, eventually, finish
+from lib import Cluster, Redis, case, despite_deletions, equal, eventually, finish
 from lib_move import (PRIMARY, Follower, Proxy, contents, database, fill, launch, library, linked, outcome, replica_of,
                       same, server, url)
 
@@ -291,7 +291,8 @@ def a_salvage_that_drops_a_key_is_noticed():
         forget_eras()
         follower.start()
         source("SET", "key", "<damaged>")
-        eventually("the key is flushed", lambda: source("SET", "filler", os.urandom(100000)) and stored())
+        eventually("the key is flushed",
+                   lambda: source("SET", "filler", os.urandom(100000)) and despite_deletions(stored))
         follower.catch_up(source, 1)
         follower.kill()
         cluster.run("stop", 1)
