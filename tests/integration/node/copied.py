@@ -72,7 +72,7 @@ def a_damaged_replica_of_a_copy_waits_for_the_operator():
     control = Path(db2.data, "groups/1/control")
     control.write_bytes(b"x" * control.stat().st_size)
     equal(call(start(db2).serves(1), 2, "GET", "a"), b"1")
-    assert "to apply this plan" in db2.cluster("force-recover", "1")
+    eventually("a plan to recover", lambda: "to apply this plan" in db2.cluster("force-recover", "1"))
 
 
 @case

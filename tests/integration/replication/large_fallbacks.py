@@ -37,7 +37,7 @@ def fallbacks_serve_a_collection_of_up_to_2_mib() -> None:
         r("HSET", REUSED, "host", 1)
         for k in fallbacks:
             cluster.run("start", k)
-        eventually("a fallback is back", lambda: r("CW.GET", "{key}barrier", "R", 3))
+        eventually("a fallback is back", lambda: isinstance(r.pipeline([("CW.GET", "{key}barrier", "R", 3)])[0], list))
         cluster.run("kill", owners[1])
 
         def is_copied() -> bool:
