@@ -667,18 +667,34 @@ void large_pull_link_down(struct large *l, uint16_t member, uint16_t worker)
 
 /* From one source to the next. */
 
+/* Does the source's object cover one of the own siblings? Returns 1, 0 or an error. */
+static int covers_own_sibling(struct large_key *k)
+{
+    struct large *l = k->l;
+    struct sibling s;
+    int rc = large_load_own(l, &k->store.owner);
+
+    rc = rc != 0 ? rc : object_open(&l->other, buf_slice(&k->pull->object));
+    for (size_t cursor = 0; rc == 0 && object_next(&l->own, &cursor, &s);)
+        rc = causal_covers(&l->other.causal, s.dot);
+    return rc;
+}
+
 static int merge(struct large_key *k)
 {
     struct large_pull *p = k->pull;
     struct large *l = k->l;
-    struct slice changed;
+    struct slice changed = {0};
 
     /* From here on, admission trusts the pin to have all pages. */
     INVARIANT(p->unvisited == NULL && buf_len(&p->missing) == 0);
     large_renew(k, p->pin, COORD_PIN_US)->partial = false;
-    int rc = l->hooks.merge(l->hooks.arg, k->partition, &k->store.owner, buf_slice(&p->object),
-                            &changed);
+    /* A concurrent version repairs nothing. A stale source's may be purged, and the damage has cost this vnode its watermark. */
+    int rc = p->repairs ? covers_own_sibling(k) : 1;
 
+    if (rc == 1)
+        rc = l->hooks.merge(l->hooks.arg, k->partition, &k->store.owner, buf_slice(&p->object),
+                            &changed);
     if (rc != 0)
         return rc;
     /* The shipped object has not waited for so long, and nobody relays it. */
