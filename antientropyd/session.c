@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "core/antientropy/purge_guard.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -334,6 +335,7 @@ static void settle(struct session *s)
     exchange_stats(s->exchange, &stats);
     count_keys(s, &stats);
     incoming_note_end(s, agreed);
+    purge_guard_ended(&a->vnodes.info[s->partition].taken, &s->peer_id, s->exchange);
     if (error != -ERR_BUSY && error != -ERR_NOTWHOLE) {
         counter_add(a->counters, CTR_repair_rounds, 1);
         counter_add(a->counters, agreed ? CTR_repair_agreements : CTR_repair_failures, 1);
@@ -415,6 +417,7 @@ static void fill_side(struct session *s)
         .as_of_ms =
             v->dirty_since != 0 && v->dirty_since <= s->asked_ms ? v->dirty_since - 1 : s->asked_ms,
         .needs_ms = standing_needs_ms(a, s->partition),
+        .stale = v->standing == STANDING_AWAY,
     };
     if (only_gives(a, s->partition))
         s->mine.flags |= EXCHANGE_SURPLUS;
@@ -423,6 +426,8 @@ static void fill_side(struct session *s)
     if (standing_doubts_clocks(a))
         s->mine.flags |= EXCHANGE_CLOCKS;
     remote_describe(&a->remote, &s->peer_id, datacenters_now(), &s->mine);
+    purge_guard_describe(&a->vnodes.info[s->partition].taken, &a->view,
+                         &a->index.walk[s->partition], &s->peer_id, &s->mine);
 }
 
 /* What this node only keeps for others may still be written to, unless it has left the ring. A stale vnode
@@ -628,6 +633,7 @@ static void on_state(void *arg, const struct repair *answer)
     standing_note(a, s->partition, s->vnode.vnode, s->vnode.standing);
     if (v->surplus && !s->remote && v->generation != s->vnode.generation) {
         horizon_reset(&v->agreed, s->vnode.vnode);
+        horizon_reset(&v->taken, s->vnode.vnode);
         v->generation = s->vnode.generation;
     }
     int rc = refusal(s);

@@ -169,6 +169,8 @@ static int merge_one(struct job *job, const struct repair_MERGE *m, struct slice
     if (rc == 0 && merged.lsn > job->lsn)
         job->lsn = merged.lsn;
     merged.news |= (m->flags & REPAIR_RETRY) != 0; /* the pull has merged it */
+    /* Such a sender takes no newer version back, so it would keep a purged one of a key that has been created again. */
+    merged.dead |= merged.all_purged && m->flags & REPAIR_FROM_SURPLUS;
     *took = rc != 0       ? REPAIR_TOOK_FAILED
             : merged.dead ? REPAIR_TOOK_DEAD
             : merged.news ? REPAIR_TOOK_NEWS

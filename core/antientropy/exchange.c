@@ -312,6 +312,13 @@ void exchange_look_at_clocks(struct exchange *x)
         x->mine.horizon_ms = x->theirs_horizon_ms = 0;
 }
 
+bool exchange_check_watermark(struct exchange *x)
+{
+    x->peer_lacks_watermark = x->theirs_horizon_ms == 0;
+    return !x->mine.needs_watermark || !x->peer_lacks_watermark ||
+           x->theirs_flags & EXCHANGE_SURPLUS; /* such a peer takes nothing */
+}
+
 enum exchange_clocks exchange_clocks(const struct exchange *x)
 {
     return x->clocks;
@@ -399,6 +406,10 @@ void exchange_serve(struct exchange *x, const struct exchange_side *mine,
         m.u.OPENED.flags |= EXCHANGE_AGREED;
     if (open->root != mine->root || mine->topology != 0)
         m.u.OPENED.horizon = x->mine.horizon_ms;
+    if (open->root != mine->root && !exchange_check_watermark(x)) {
+        exchange_fail(x, -ERR_BUSY);
+        return;
+    }
     exchange_send(x, &m);
     if (open->root != mine->root || x->state == XSTATE_OVER)
         return;
@@ -514,6 +525,11 @@ const struct exchange_side *exchange_mine(const struct exchange *x)
 uint32_t exchange_theirs_flags(const struct exchange *x)
 {
     return x->theirs_flags;
+}
+
+bool exchange_peer_lacks_watermark(const struct exchange *x)
+{
+    return x->peer_lacks_watermark;
 }
 
 uint64_t exchange_theirs_topology(const struct exchange *x)

@@ -125,6 +125,9 @@ struct exchange_side {
     uint64_t now_ms;     /* wall time when all this was looked at */
     uint64_t as_of_ms;   /* wall time: everything accepted before it is in the tree */
     uint64_t needs_ms;   /* wall time: it may lack what others accepted before it; 0: nothing */
+    bool stale;          /* STANDING_AWAY */
+    /* If the trees differ and the peer has no watermark, end with -ERR_BUSY. See purge_guard.h. */
+    bool needs_watermark;
     /* Set by remote_describe(). All zero in a cluster with one data centre. */
     uint64_t topology;
     bool remote; /* the other end is in another data centre */
@@ -235,6 +238,7 @@ bool exchange_is_led(const struct exchange *x);
 /* What both ends have said of themselves. The other end's is zero until its first message, and after a refusal. */
 const struct exchange_side *exchange_mine(const struct exchange *x);
 uint32_t exchange_theirs_flags(const struct exchange *x);
+bool exchange_peer_lacks_watermark(const struct exchange *x); /* known only if the trees differ */
 uint64_t exchange_theirs_topology(const struct exchange *x);
 const struct exchange_progress *exchange_theirs_progress(const struct exchange *x);
 uint32_t exchange_number(const struct exchange *x);

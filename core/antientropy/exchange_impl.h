@@ -102,6 +102,7 @@ struct exchange {
     bool led;      /* begun here */
     bool partial;  /* something could not be mended */
     bool deferred; /* the pages of a large collection are still in transit */
+    bool peer_lacks_watermark;
     enum exchange_clocks clocks;
     struct exchange_stats stats;
 
@@ -128,6 +129,8 @@ struct exchange {
 
 /* By what both ends have said: are clocks right? */
 void exchange_look_at_clocks(struct exchange *x);
+/* The trees differ. Notes whether the peer has a watermark, and returns whether the exchange may go on. */
+bool exchange_check_watermark(struct exchange *x);
 /* The exchange is over. Returns error, for who wants to pass it on. */
 int exchange_fail(struct exchange *x, int error);
 /* Send; an error of the host ends the exchange. */

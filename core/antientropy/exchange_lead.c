@@ -821,6 +821,8 @@ static int take_opened(struct exchange *x, const struct repair_OPENED *m)
         x->outcome = EXCHANGE_AGREEMENT;
         return 0;
     }
+    if (!exchange_check_watermark(x))
+        return -ERR_BUSY;
     push_node(x, (struct node){.empty_here = x->mine.root == 0});
     go_on(x);
     return 0;

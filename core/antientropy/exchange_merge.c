@@ -27,6 +27,8 @@ void exchange_merge_free(struct exchange *x)
 void exchange_merge(struct exchange *x, enum exchange_state state, uint32_t flags)
 {
     exchange_merge_free(x);
+    if (x->theirs_flags & EXCHANGE_SURPLUS)
+        flags |= REPAIR_FROM_SURPLUS;
     x->merge = (struct exchange_merge){.flags = flags};
     ask(x, state, buf_slice(&x->batch));
 }

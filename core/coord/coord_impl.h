@@ -582,6 +582,7 @@ struct merged {
     bool dead;           /* it was deleted and purged here; nothing is stored */
     uint64_t lsn;        /* it is durable from there on */
     uint64_t digest;     /* of what came */
+    bool all_purged;     /* only the context of what came was merged */
 };
 /* Merge an encoded object that came from elsewhere into the own vnode; c->theirs is its decoded view
  * and c->mine is taken. With `repair` (whatever is no client's write) the horizon

@@ -65,6 +65,7 @@ static int bury(struct coord *c, uint32_t partition, struct merged *out)
     uint32_t values = count_values(&c->theirs, c->wall_ms);
 
     rc = object_open(&c->theirs, buf_slice(c->scratch_b));
+    out->all_purged = rc == 0 && c->theirs.sibling_count == 0;
     if (rc == 0 && c->host.set_aside != NULL && count_values(&c->theirs, c->wall_ms) < values)
         c->host.set_aside(c->host.arg, came);
     return rc;

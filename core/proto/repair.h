@@ -16,7 +16,8 @@ enum repair_flags {
     REPAIR_WANT_WHOLE = 1, /* send back what holds more than was sent */
     /* Of a MERGE: the vnode is being filled, so its worker defers syncs that no client waits for. */
     REPAIR_FILL = 2,
-    REPAIR_RETRY = 4 /* of a MERGE: these objects were REPAIR_TOOK_PENDING */
+    REPAIR_RETRY = 4,       /* of a MERGE: these objects were REPAIR_TOOK_PENDING */
+    REPAIR_FROM_SURPLUS = 8 /* of a MERGE: the sender is no replica of the partition */
 };
 
 /* Of a REPAIR_STATE. */

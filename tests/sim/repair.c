@@ -5,6 +5,7 @@
 #include "tests/sim/repair.h"
 
 #include "base/err.h"
+#include "core/antientropy/purge_guard.h"
 #include "core/large/large.h"
 #include "tests/sim/message_names.h"
 
@@ -144,6 +145,9 @@ static void settle(struct run *run)
 
     if (remote_caught_up_ms(&r->remote, run->partition) != caught_up_ms)
         memset(r->next_us[run->partition], 0, sizeof r->next_us[0]);
+    purge_guard_ended(&r->taken[run->partition], &s->node[run->peer].id, run->x);
+    if (run->leads && exchange_error(run->x) == -ERR_BUSY) /* as in round_ended() */
+        r->next_us[run->partition][run->peer] = s->now + MS(400);
     if (outcome == EXCHANGE_AGREEMENT)
         r->agreed_us[run->partition][run->peer] = s->now;
     if (outcome == EXCHANGE_AGREEMENT && has_same_role(run) &&
@@ -370,10 +374,14 @@ static struct run *take_run(struct repairer *r, unsigned peer, bool leads)
 static void describe(struct run *run)
 {
     struct repairer *r = run->owner;
+    const struct node *node = &r->sim->node[r->node];
 
     run->side = repair_side(r->sim, r->node, run->partition);
     report_vnode(r, run->partition);
     remote_describe(&r->remote, &r->sim->node[run->peer].id, repair_now(r), &run->side);
+    repair_agreements(r, run->partition); /* resets the tables after a change of the ID */
+    purge_guard_describe(&r->taken[run->partition], &node->view, &node->index.walk[run->partition],
+                         &r->sim->node[run->peer].id, &run->side);
     check_begin(run);
 }
 
@@ -643,6 +651,7 @@ static void care_for_surplus(struct repairer *r, unsigned partition)
     } else if (v->standing != STANDING_AWAY && wall_ms > v->stamp_ms + s->hint_age_ms) {
         v->standing = STANDING_AWAY;
         horizon_reset(h, v->id);
+        horizon_reset(&r->taken[partition], v->id);
     }
     if (s->now < v->written_us + s->surplus_us || has_hints(s, r->node, partition) ||
         !is_clean(s, r->node, partition) || !remote_allows_drop(&r->remote, partition) ||
