@@ -4,9 +4,11 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/large/large.h"
 #include "core/protocol.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
+#include "tests/sim/repair.h"
 
 #include <stdlib.h>
 
@@ -352,6 +354,143 @@ static void play_lost_pages(struct sim *s)
     expect_member(s, FIRST, 3, 0);
 }
 
+/* A blocking read needs a fallback that has refused the newest version, and that waits for a sync. */
+static void play_unsynced_fallback(struct sim *s)
+{
+    struct model_request write = {
+        1, {{.op = MODEL_ASSIGN, .type = MERGEABLE_HASH, .member = LAST_MEMBER, .value = 7}}};
+
+    s->repair_paused = true;
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    expect_member(s, FIRST, 2, 0);
+    pass_time(s, SEC(1));               /* until the read has been checked */
+    s->rule[0].blocking_repair = false; /* or the read before a write would bring the pages */
+    run_only(s, PLACE(FIRST) | PLACE(SECOND));
+    set_members(s, FIRST, FILLED, LAST_MEMBER);
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    s->node[node_of(s, FALLBACK)].slow_sync_us = MS(300);
+    client_check_attempt(s, history_add_write(s, KEY, write), node_of(s, FIRST));
+    pass_time(s, MS(30));
+    s->rule[0].blocking_repair = true;
+    expect_member(s, FIRST, 2, FILLED);
+}
+
+static const struct blob *object_at(const struct sim *s, unsigned place)
+{
+    return s->node[node_of(s, place)].disk.live.object[KEY];
+}
+
+static void delete_and_purge(struct sim *s)
+{
+    run_only(s, PRIMARIES);
+    pass_time(s, SEC(8));
+    run_command(s, FIRST, MODEL_DEL, 0);
+    pass_time(s, 2 * LONG_US);
+    for (unsigned place = FIRST; place <= THIRD; place++)
+        if (object_at(s, place) != NULL)
+            sim_fail(s, "a primary has not purged the key of the scene");
+}
+
+/* Without the first primary, whose new dots would cover its old ones. */
+static void create_again(struct sim *s)
+{
+    run_only(s, PLACE(SECOND) | PLACE(THIRD));
+    set_members(s, THIRD, FILLED, MODEL_MEMBERS);
+    run_only(s, PRIMARIES);
+    pass_time(s, LONG_US);
+}
+
+/* Start all nodes. Only the first primary and the holder of the purged key compare their replicas before the next write, which
+ * would make purged members part of a new version. */
+static void expect_no_purged_member(struct sim *s, unsigned holder)
+{
+    unsigned partition = s->key[KEY].partition;
+
+    s->repair_paused = true;
+    run_only(s, ALL_NODES);
+    for (unsigned from = 0; from < NODES; from++)
+        for (unsigned to = 0; to < NODES; to++)
+            if ((PLACE(from) | PLACE(to)) != (PLACE(FIRST) | PLACE(holder)))
+                s->node[node_of(s, from)].repairer->next_us[partition][node_of(s, to)] =
+                    s->now + SEC(8);
+    s->repair_paused = false;
+    pass_time(s, SEC(6));
+    run_command(s, FIRST, MODEL_ASSIGN, LAST_MEMBER);
+    pass_time(s, LONG_US);
+    char purged[MODEL_TEXT] = "";
+
+    model_print(purged, " %s=", model_name(MERGEABLE_HASH, 0));
+    if (strstr(expect_member(s, THIRD, 3, LAST_MEMBER), purged) != NULL)
+        sim_fail(s, "a purged member has come back");
+}
+
+/* A fallback returns with a purged key, while the first primary has a new disk and so no watermark. */
+static void play_purged_at_fallback(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    run_command(s, FIRST, MODEL_INCREMENT, 0);
+    delete_and_purge(s);
+    run_only(s, PLACE(SECOND) | PLACE(THIRD));
+    disk_wipe(s, node_of(s, FIRST));
+    expect_no_purged_member(s, FALLBACK);
+}
+
+/* A fallback returns with a purged key that has been created again. It must drop its version before it meets the first primary. */
+static void play_purged_and_created(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    run_command(s, FIRST, MODEL_INCREMENT, 0);
+    delete_and_purge(s);
+    create_again(s);
+    run_only(s, ALL_NODES & ~PLACE(FIRST));
+    node_gossip(s, node_of(s, FIRST), MEMBER_FAULTY); /* or exchanges with it take all slots */
+    pass_time(s, LONG_US);
+    if (object_at(s, FALLBACK) != NULL)
+        sim_fail(s, "a fallback keeps a purged version");
+}
+
+/* The second primary gets an old copy of its data directory, and will notice that. Only the third one stays up. */
+static void restore_second(struct sim *s)
+{
+    unsigned node = node_of(s, SECOND);
+
+    s->amnesiacs |= 1u << node;
+    run_only(s, PLACE(THIRD));
+    do
+        disk_restore(s, node);
+    while (s->node[node].unnoticed);
+}
+
+/* An old copy has the purged key, and the first primary has a new disk. */
+static void play_purged_in_copy(struct sim *s)
+{
+    disk_backup(s, node_of(s, SECOND));
+    delete_and_purge(s);
+    restore_second(s);
+    disk_wipe(s, node_of(s, FIRST));
+    expect_no_purged_member(s, SECOND);
+}
+
+/* The purged key is created again, and loses its pages at the first primary. The repair asks the old copy. */
+static void play_purged_pages(struct sim *s)
+{
+    unsigned node = node_of(s, FIRST);
+
+    disk_backup(s, node_of(s, SECOND));
+    delete_and_purge(s);
+    create_again(s);
+    restore_second(s);
+    s->repair_paused = true;
+    run_only(s, PRIMARIES);
+    while (pages_damage(s, node, KEY))
+        ;
+    s->node[node].disk.vnode[s->key[KEY].partition].horizon_ms = 0; /* as after any damage */
+    large_repair_pages(coord_large(s->node[node].worker[0].coord), &s->key[KEY].position);
+    worker_turn(&s->node[node].worker[0]);
+    pass_time(s, SEC(8));
+    expect_no_purged_member(s, SECOND);
+}
+
 static const struct scene {
     const char *name;
     void (*play)(struct sim *s);
@@ -374,6 +513,11 @@ static const struct scene {
     {"reset-pull", play_reset_pull, 3, false, 60000, 48},
     {"lost-pages", play_lost_pages, 3, false, 4000, 48},
     {"rolled-back", play_rolled_back, 3, false, 60000, 48},
+    {"unsynced-fallback", play_unsynced_fallback, 3, true, 60000, 48},
+    {"purged-at-fallback", play_purged_at_fallback, 3, false, 4000, 96},
+    {"purged-and-created", play_purged_and_created, 3, false, 4000, 96},
+    {"purged-in-copy", play_purged_in_copy, 3, false, 4000, 48},
+    {"purged-pages", play_purged_pages, 3, false, 4000, 48},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 
