@@ -438,8 +438,9 @@ static void look_for_writes(struct sim *s, unsigned n)
     for (unsigned k = 0; k < s->keys; k++) {
         const struct blob *b = s->node[n].disk.live.object[k];
 
-        if (r->seen[k] == b)
+        if (r->seen[k] == b && r->seen_stored_us[k] == s->node[n].disk.stored_us[k])
             continue;
+        r->seen_stored_us[k] = s->node[n].disk.stored_us[k];
         r->seen[k] = b;
         r->written_at[s->key[k].partition] = s->now;
         r->handed[s->key[k].partition] = 0;

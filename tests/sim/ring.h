@@ -17,6 +17,7 @@ struct ring_node {
     uint32_t handed[SIM_PARTITIONS]; /* bits of nodes that have it as it is */
     uint64_t written_at[SIM_PARTITIONS];
     const struct blob *seen[SIM_KEYS]; /* when it was looked at last */
+    uint64_t seen_stored_us[SIM_KEYS]; /* a later blob can have the same address */
 };
 
 struct ring_sim {
