@@ -32,7 +32,8 @@ struct history_key {
     struct model_adds adds;
     struct bits beginnings; /* events that created the key, or left a plain sibling */
     unsigned count;
-    unsigned joins;                   /* in a row */
+    unsigned joins; /* in a row */
+    uint64_t join_start_ms[SIM_NODES];
     uint32_t changed[SIM_EVENTS];     /* members, as in wire_edited_members() */
     struct history after[SIM_EVENTS]; /* each event of the key */
 };
@@ -456,6 +457,16 @@ void history_check_release(const struct worker *worker, const struct position *p
     }
 }
 
+void history_note_join_start(const struct worker *worker, const struct position *pos,
+                             uint64_t now_ms)
+{
+    struct sim *s = worker->sim;
+    unsigned k = disk_row_at(s, pos);
+
+    if (k < s->keys && s->key[k].history != NULL)
+        s->key[k].history->join_start_ms[worker->node] = now_ms;
+}
+
 void history_predict_internal(const struct worker *worker, const struct position *pos,
                               const struct dot *patch, struct dot chosen)
 {
@@ -536,6 +547,8 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
 
     if (dot_equal(w->history->job.dot, event->dot))
         write = w->history->job;
+    if (w->internal)
+        write.now_ms = key->join_start_ms[node];
     load(s, k, held(s, node, k), write.now_ms, h);
     struct model before = h->model;
 

@@ -11,6 +11,7 @@ __typeof__(coord_put_here) __real_coord_put_here, __wrap_coord_put_here;
 __typeof__(coord_put_after_read) __real_coord_put_after_read, __wrap_coord_put_after_read;
 __typeof__(large_command_result) __real_large_command_result, __wrap_large_command_result;
 __typeof__(large_patch_arrives) __real_large_patch_arrives, __wrap_large_patch_arrives;
+__typeof__(large_rewrite_step) __real_large_rewrite_step, __wrap_large_rewrite_step;
 __typeof__(large_write_own) __real_large_write_own, __wrap_large_write_own;
 __typeof__(update_execute) __real_update_execute, __wrap_update_execute;
 
@@ -49,6 +50,13 @@ int __wrap_large_patch_arrives(struct large *l, const struct object *patch)
 {
     last_patch = patch->first.dot;
     return __real_large_patch_arrives(l, patch);
+}
+
+int __wrap_large_rewrite_step(struct large_key *k)
+{
+    if (k->rewrite == NULL)
+        history_note_join_start(k->l->host.arg, &k->store.owner, k->l->wall_ms);
+    return __real_large_rewrite_step(k);
 }
 
 int __wrap_large_write_own(struct large_key *k, struct object_write *w, bool announces)

@@ -13,6 +13,10 @@ struct worker;
 /* Compute what the worker must reply if it carries the write out now. */
 void history_predict(const struct worker *worker, const struct msg_PUT *put);
 
+/* The worker may begin a join. The job judges expiry by this time, however long it takes. */
+void history_note_join_start(const struct worker *worker, const struct position *pos,
+                             uint64_t now_ms);
+
 /* The worker is about to store a join, or else the patch of the write with this dot. `chosen` is the new dot, unless
  * the vnode issues it. */
 void history_predict_internal(const struct worker *worker, const struct position *pos,
