@@ -457,6 +457,11 @@ void history_check_release(const struct worker *worker, const struct position *p
     }
 }
 
+bool history_may_release(const struct worker *worker)
+{
+    return !worker->sim->purges_paused;
+}
+
 void history_note_join_start(const struct worker *worker, const struct position *pos,
                              uint64_t now_ms)
 {
@@ -529,6 +534,9 @@ static void add_patch(struct sim *s, unsigned node, unsigned k, struct slice obj
 
     load_patch(s, k, s->write[event->write].history->patch, state_of(object, event->dot), h);
     event->restores = h->events;
+    /* The patch repeats a write under a new dot. A replica that has purged that write rightly refuses it. */
+    if (bits_has(&s->key[k].buried, event_of(s, k, s->write[event->write].history->patch)))
+        bits_add(&s->key[k].buried, key->count);
     key->count++;
     check_value(s, node, k, object, "a replica with a patch");
 }

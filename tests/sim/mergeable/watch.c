@@ -11,6 +11,7 @@ __typeof__(coord_put_here) __real_coord_put_here, __wrap_coord_put_here;
 __typeof__(coord_put_after_read) __real_coord_put_after_read, __wrap_coord_put_after_read;
 __typeof__(large_command_result) __real_large_command_result, __wrap_large_command_result;
 __typeof__(large_patch_arrives) __real_large_patch_arrives, __wrap_large_patch_arrives;
+__typeof__(large_release_if_due) __real_large_release_if_due, __wrap_large_release_if_due;
 __typeof__(large_rewrite_step) __real_large_rewrite_step, __wrap_large_rewrite_step;
 __typeof__(large_write_own) __real_large_write_own, __wrap_large_write_own;
 __typeof__(update_execute) __real_update_execute, __wrap_update_execute;
@@ -50,6 +51,12 @@ int __wrap_large_patch_arrives(struct large *l, const struct object *patch)
 {
     last_patch = patch->first.dot;
     return __real_large_patch_arrives(l, patch);
+}
+
+void __wrap_large_release_if_due(struct large *l, const struct position *pos)
+{
+    if (history_may_release(l->host.arg))
+        __real_large_release_if_due(l, pos);
 }
 
 int __wrap_large_rewrite_step(struct large_key *k)

@@ -13,6 +13,9 @@ struct worker;
 /* Compute what the worker must reply if it carries the write out now. */
 void history_predict(const struct worker *worker, const struct msg_PUT *put);
 
+/* A release is a write. Like a purge, it must wait while the final checks compare the replicas. */
+bool history_may_release(const struct worker *worker);
+
 /* The worker may begin a join. The job judges expiry by this time, however long it takes. */
 void history_note_join_start(const struct worker *worker, const struct position *pos,
                              uint64_t now_ms);
