@@ -2,6 +2,7 @@
 """clockwise backup and restore while a database splits."""
 import glob
 import os
+import signal
 import threading
 from typing import Any
 
@@ -38,7 +39,11 @@ def a_backup_starts_again_when_the_shards_double() -> None:
             BACKUPS[name] = ledger.acknowledged
             with running(FROM, "backup", "--rate", "256kb", path(name)) as backup:
                 eventually("the backup reads the database", lambda: files(name, LEDGER) > 0)
-                split(FROM, LEDGER, count)
+                backup.send_signal(signal.SIGSTOP)  # or it could end before a slow split
+                try:
+                    split(FROM, LEDGER, count)
+                finally:
+                    backup.send_signal(signal.SIGCONT)
                 output = backup.communicate(timeout=240)[0]
                 equal(backup.returncode, 0, output)
             equal(files(name, LEDGER), count)
