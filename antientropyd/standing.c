@@ -46,7 +46,7 @@ static void ask_whole(struct antientropyd *a, uint32_t p, uint64_t vnode)
     counter_add(a->counters, CTR_repair_made_whole, 1);
 }
 
-/* The primaries have seen all that a stale fallback holds, so it may deliver its hints and take writes again. */
+/* The stale vnode becomes incomplete, so it serves what it has, delivers its hints and takes writes again. */
 static void ask_not_stale(struct antientropyd *a, uint32_t p, uint64_t vnode)
 {
     struct repair m = {.kind = REPAIR_SET_WHOLE,
@@ -231,7 +231,11 @@ void standing_heard(struct antientropyd *a, uint32_t partition,
         log_notice("partition %u: no other replica is reachable; serving from this one, which may "
                    "be stale",
                    partition);
-        ask_whole(a, partition, vnode->vnode);
+        /* Only a watermark shows that the vnode was in sync before its absence. */
+        if (vnode->horizon != 0)
+            ask_whole(a, partition, vnode->vnode);
+        else
+            ask_not_stale(a, partition, vnode->vnode);
     }
 }
 

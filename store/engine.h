@@ -117,6 +117,9 @@ void engine_fini(struct store *s);
 /* Put a vnode into the table, opening it. As store_vnode_open(). */
 int engine_open_vnode(struct store *s, uint32_t partition, bool create);
 
+/* store_set_away() for one vnode. */
+void engine_mark_stale(struct store *s, struct vnode *v);
+
 /* What a buffer has of a key. As store_get(). */
 int engine_show(const struct wbuf_entry *e, struct slice *out);
 

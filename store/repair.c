@@ -146,13 +146,20 @@ int store_set_standing(struct store *s, uint32_t partition, uint64_t id, uint8_t
     return 0;
 }
 
+void engine_mark_stale(struct store *s, struct vnode *v)
+{
+    /* An empty, incomplete vnode has no deleted value, and its "not found" does not count. */
+    if (v->standing == STANDING_WHOLE || v->root != 0 || v->replayed)
+        store_set_standing(s, v->partition, v->id, STANDING_AWAY);
+}
+
 void store_set_away(struct store *s)
 {
     s->away = true;
     /* Recovery has opened those that the journal has writes for, and after a power cut all. */
     for (uint32_t p = 0; p < s->partitions; p++)
-        if (s->vnodes[p] != NULL && s->vnodes[p]->standing == STANDING_WHOLE)
-            store_set_standing(s, p, s->vnodes[p]->id, STANDING_AWAY);
+        if (s->vnodes[p] != NULL)
+            engine_mark_stale(s, s->vnodes[p]);
 }
 
 void store_note_late(struct store *s, uint32_t partition)

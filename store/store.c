@@ -351,8 +351,8 @@ int store_vnode_open(struct store *s, uint32_t partition, bool create, uint64_t 
         journal_allow_pages(s->journal);
     if (s->vnodes[partition]->want != 0)
         engine_submit(s, s->vnodes[partition], 0);
-    if (opened && s->away && s->vnodes[partition]->standing == STANDING_WHOLE)
-        store_set_standing(s, partition, s->vnodes[partition]->id, STANDING_AWAY);
+    if (opened && s->away)
+        engine_mark_stale(s, s->vnodes[partition]);
     *vnode_id = s->vnodes[partition]->id;
     return 0;
 }

@@ -288,8 +288,8 @@ void store_set_protocol(struct store *s, uint8_t protocol);
  * notice it. */
 void store_keep_expired(struct store *s, bool keep);
 
-/* This node has been out of touch for too long: vnodes that were whole are STANDING_AWAY, those that are open and
- * those that will be. */
+/* This node has been out of touch for too long: vnodes that were whole or hold data are STANDING_AWAY, those that are
+ * open and those that will be. */
 void store_set_away(struct store *s);
 
 /* The clock has been set: no horizon says anything any more. */

@@ -27,8 +27,8 @@
  * hints are kept, or is a copy that came back from a backup: what it has may have been deleted and purged
  * meanwhile; it neither answers nor takes writes (ERR_NOTWHOLE), and delivers no hints, until
  * anti-entropy has gone over it. What it has purged itself it still knows to be dead: the others may all be copies from
- * backups. Out of touch is a primary while it is down (while it is up but cut off
- * it holds back the horizons of all others); any other vnode while it agrees with no primary. Whole again after an agreement with every
+ * backups. Out of touch is a vnode while it is down (while a primary is up but cut off
+ * it holds back the horizons of all others). Whole again after an agreement with every
  * other primary that is not faulty, at least one (with N = 1: at once). */
 #ifndef CLOCKWISE_CORE_HORIZON_H
 #define CLOCKWISE_CORE_HORIZON_H

@@ -207,6 +207,29 @@ static void who_was_down_for_long_is_away_whatever_ended_it(void **state)
     }
 }
 
+static void incomplete_vnodes_become_stale_unless_they_are_empty(void **state)
+{
+    struct store_conf conf = kit_conf(dir);
+    struct store *s;
+    uint64_t id, horizon_ms;
+
+    (void)state;
+    write_and_die("one", STORE_EVERYSEC);
+    conf.boot_id = "two";
+    assert_int_equal(store_open(&s, &conf), 0);
+    assert_int_equal(store_standing(s, 0, &horizon_ms), STANDING_MISSING);
+    store_set_away(s);
+    for (uint32_t p = 0; p < VNODES; p++) {
+        assert_int_equal(store_vnode_open(s, p, true, &id), 0);
+        assert_int_equal(store_standing(s, p, &horizon_ms), STANDING_AWAY);
+    }
+    kit_flush(s);
+    assert_int_equal(store_vnode_drop(s, 0), 0);
+    assert_int_equal(store_vnode_open(s, 0, true, &id), 0);
+    assert_int_equal(store_standing(s, 0, &horizon_ms), STANDING_MISSING);
+    store_close(s);
+}
+
 static void an_orderly_end_costs_no_vnode_its_id_whatever_the_boot(void **state)
 {
     (void)state;
@@ -291,6 +314,7 @@ int main(void)
         TEST(an_unclean_end_before_another_boot_costs_every_vnode_its_id_once),
         TEST(what_was_purged_before_is_still_dead_after_a_power_cut),
         TEST(who_was_down_for_long_is_away_whatever_ended_it),
+        TEST(incomplete_vnodes_become_stale_unless_they_are_empty),
         TEST(an_orderly_end_costs_no_vnode_its_id_whatever_the_boot),
         TEST(a_boot_that_does_not_tell_its_id_counts_as_another),
         TEST(an_orderly_end_of_the_run_before_does_not_hide_what_was_lost),
