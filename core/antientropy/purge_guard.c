@@ -1,9 +1,15 @@
 /* See purge_guard.h. */
 #include "core/antientropy/purge_guard.h"
 
+#include "core/planted.h"
+
+/* The earliest sync time: it marks a peer as consulted, and claims none of its writes. */
+enum { CONSULTED_MS = 1 };
+
 static bool is_guarded(const struct exchange_side *side)
 {
-    return !side->remote && (side->stale || side->flags & EXCHANGE_SURPLUS);
+    return !side->remote && (side->stale || side->flags & EXCHANGE_SURPLUS) &&
+           !COORD_BUG(PURGE_UNGUARDED);
 }
 
 void purge_guard_describe(const struct horizon *taken, const struct ring_view *view,
@@ -24,7 +30,6 @@ void purge_guard_ended(struct horizon *taken, const struct node_id *peer, const 
     const struct exchange_side *mine = exchange_mine(x);
     bool has_given = mine->flags & EXCHANGE_SURPLUS && exchange_outcome(x) == EXCHANGE_AGREEMENT;
 
-    /* The earliest time marks the peer as consulted, and claims none of its writes. */
     if (is_guarded(mine) && (has_given || exchange_peer_lacks_watermark(x)))
-        horizon_agreed(taken, mine->vnode, peer, 1);
+        horizon_agreed(taken, mine->vnode, peer, CONSULTED_MS);
 }

@@ -165,6 +165,8 @@ PATCH_FOR_COORDINATOR 6 --scene two-primaries : the scene has lost an acknowledg
 LAPSED_EXPIRY_JOINS_LATE 6 --scene lapsed-expiry : has .*, and its history gives
 READ_AWAITS_LAGGING 6 --scene lagging-third : waits for the repair of a lagging primary|failed with NOQUORUM
 REPAIR_AWAITS_STALE 6 --scene lost-pages : keeps a version that nobody can repair
+PURGE_UNGUARDED 12 --scene purged-at-fallback : a purged member has come back
+INCOMPLETE_NEVER_STALE 6 --repair : a node that was away for long answers a read
 PULL_IGNORES_RESET 20 --scene reset-pull : a pull still waits
 CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script

@@ -165,6 +165,7 @@ static void note_damage(struct worker *w, unsigned key)
     struct vnode *v = &disk_of(w)->vnode[w->sim->key[key].partition];
     bool away = v->standing == STANDING_AWAY;
 
+    oracle_copy_lost(w->sim, w->node, key);
     new_identity(w->sim, v);
     if (away) /* anti-entropy has still to go over it */
         v->standing = STANDING_AWAY;
@@ -529,8 +530,10 @@ void disk_wipe(struct sim *s, unsigned node)
     image_copy(&d->durable, &empty);
     for (unsigned k = 0; k < SIM_ROWS; k++)
         blob_set(&d->flushed[k], NULL);
-    for (unsigned k = 0; k < s->keys; k++)
+    for (unsigned k = 0; k < s->keys; k++) {
         pages_erase(s, node, k);
+        oracle_copy_lost(s, node, k);
+    }
     memset(d->dirty_ms, 0, sizeof d->dirty_ms);
     if (!COORD_BUG(HORIZON_SURVIVES)) {
         memset(d->vnode, 0, sizeof d->vnode);
@@ -572,6 +575,8 @@ void disk_restore(struct sim *s, unsigned node)
         blob_set(&d->durable.given[k], NULL);
         d->dirty_ms[k] = 0;
     }
+    for (unsigned k = 0; k < s->keys; k++)
+        oracle_copy_lost(s, node, k);
     s->node[node].unnoticed = sim_percent(s, 40);
     for (unsigned p = 0; p < SIM_PARTITIONS; p++)
         if (d->vnode[p].id != 0 && !COORD_BUG(BACKUP_KEEPS_ID) && !s->node[node].unnoticed) {
@@ -608,6 +613,7 @@ void disk_forget(struct sim *s, unsigned node, unsigned key)
     blob_set(&d->durable.object[key], NULL);
     blob_set(&d->flushed[key], NULL);
     pages_erase(s, node, key);
+    oracle_copy_lost(s, node, key);
     new_identity(s, &d->vnode[s->key[key].partition]);
 }
 

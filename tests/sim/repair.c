@@ -84,6 +84,7 @@ void repair_clock_set(struct sim *s, unsigned node)
 {
     struct repairer *r = s->node[node].repairer;
 
+    s->clock_jumped_far = true;
     if (!s->node[node].up || COORD_BUG(CLOCK_BELIEVED))
         return;
     doubt_clocks(s, node);
@@ -637,21 +638,11 @@ static void care_for_surplus(struct repairer *r, unsigned partition)
         v->written_ms = wall_ms;
         horizon_reset(h, v->id);
     }
-    for (unsigned i = 0; i < walk->primaries; i++) {
-        uint64_t agreed = horizon_agreement(h, &node->view.members[walk->member[i]].id);
-
-        if (agreed > v->stamp_ms)
-            v->stamp_ms = agreed;
-    }
+    v->stamp_ms = wall_ms;
     if (v->standing == STANDING_AWAY &&
         horizon_complete(h, &node->view, walk, r->heard_ms[partition], false)) {
         v->standing = STANDING_WHOLE;
         v->whole_us = node->disk.back_us[partition] = s->now;
-        v->stamp_ms = wall_ms;
-    } else if (v->standing != STANDING_AWAY && wall_ms > v->stamp_ms + s->hint_age_ms) {
-        v->standing = STANDING_AWAY;
-        horizon_reset(h, v->id);
-        horizon_reset(&r->taken[partition], v->id);
     }
     if (s->now < v->written_us + s->surplus_us || has_hints(s, r->node, partition) ||
         !is_clean(s, r->node, partition) || !remote_allows_drop(&r->remote, partition) ||
@@ -815,7 +806,8 @@ void repair_start(struct sim *s, unsigned node)
     for (unsigned p = 0; p < SIM_PARTITIONS; p++) {
         struct vnode *v = &s->node[node].disk.vnode[p];
 
-        if (v->id != 0 && wall_ms > v->stamp_ms + s->hint_age_ms)
+        if (v->id != 0 && wall_ms > v->stamp_ms + s->hint_age_ms &&
+            (v->standing == STANDING_WHOLE || !COORD_BUG(INCOMPLETE_NEVER_STALE)))
             v->standing = STANDING_AWAY;
     }
     sim_after(s, sim_range(s, 1, TICK), tick, r, r->incarnation, 0);

@@ -509,6 +509,8 @@ void oracle_converged(struct sim *s, bool by_hints_alone);
 void oracle_worker_gone(struct sim *s, const struct worker *w);
 /* The worker has forgotten something: of what it has coordinated, what do others hold? */
 void oracle_tail_lost(struct sim *s, const struct worker *w);
+/* The node's copy of the key is gone, damaged, or replaced by an old one. */
+void oracle_copy_lost(struct sim *s, unsigned node, unsigned key);
 /* A replica's answer reaches a reading coordinator, which then has to repair what is stale. */
 void oracle_read_sent(struct sim *s, const struct worker *from, uint64_t request);
 void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
@@ -765,7 +767,8 @@ struct sim {
     uint32_t pages_stalled; /* bit per node that has no room for new pages */
     uint32_t backlog;       /* so many hints for a data centre go before repair; 0: none do */
     uint64_t repair_interval_us, hint_age_ms, surplus_us;
-    bool wrong_clocks; /* they are hours off at times, with anti-entropy */
+    bool wrong_clocks;     /* they are hours off at times, with anti-entropy */
+    bool clock_jumped_far; /* one has jumped by more than HORIZON_SLACK_MS */
     struct repair_net *repair_net;
     uint64_t moved; /* objects, by anti-entropy */
     uint64_t exchanges, agreements;

@@ -407,7 +407,7 @@ static void note_primary(struct sim *s, unsigned node, unsigned k, const struct 
     if (s->mergeable) /* a state includes the writes that it has superseded */
         close_over(&s->key[k], siblings, &held);
     for (unsigned i = 0; i < s->key[k].n && i < walk->primaries; i++)
-        primary |= walk->member[i] == member && (s->amnesiacs >> node & 1) == 0;
+        primary |= walk->member[i] == member;
     /* One that will be none when the partition has moved does not hold back the horizons of the others. */
     primary &= other->count == 0 || ring_walk_primary(other, member) >= 0;
     for (unsigned e = 0; primary && e < s->key[k].event_count; e++) {
@@ -701,6 +701,14 @@ static unsigned replica_node(const struct sim *s, unsigned k, unsigned i)
                    s->node[s->reference].index.walk[s->key[k].partition].member[i]);
 }
 
+static bool is_replica(const struct sim *s, unsigned k, unsigned node)
+{
+    for (unsigned i = 0; i < s->key[k].n; i++)
+        if (replica_node(s, k, i) == node)
+            return true;
+    return false;
+}
+
 /* What a replica holds: a damaged record is nothing. */
 static const struct blob *replica(const struct sim *s, unsigned k, unsigned i)
 {
@@ -802,7 +810,7 @@ static bool is_kept(struct sim *s, unsigned k, uint32_t write)
     bool kept = false;
 
     for (unsigned n = 0; n < s->nodes; n++)
-        kept |= s->options.early &&
+        kept |= s->options.early && !is_replica(s, k, n) &&
                 (oracle_node_has(s, n, k, write) || history_has_patch(s, n, &s->write[write]));
     return kept;
 }
@@ -842,7 +850,7 @@ static void check_key(struct sim *s, unsigned k)
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&siblings, e) && bits_has(&key->buried, e) &&
             s->write[key->event[e].write].kind != WRITE_DELETE && !s->mergeable &&
-            !excuse_if(EXCUSE_WRONG_CLOCK, s->wrong_clocks))
+            !excuse_if(EXCUSE_WRONG_CLOCK, s->clock_jumped_far))
             sim_fail(s, "%s: write %u has come back after it was deleted and purged", key->name,
                      key->event[e].write);
     for (uint32_t i = 0; i < key->acked_count; i++) {

@@ -19,6 +19,21 @@ bool oracle_node_covers(struct sim *s, unsigned node, unsigned k, struct dot d)
            causal_covers(&o.causal, d);
 }
 
+/* A node holds back no watermark for a write that it has lost. */
+static void remove_holder(struct write_event *event, unsigned node)
+{
+    event->primaries &= (uint16_t) ~(1u << node);
+    event->survivors &= event->primaries;
+    if (event->primaries == 0)
+        event->primary_us = 0;
+}
+
+void oracle_copy_lost(struct sim *s, unsigned node, unsigned k)
+{
+    for (unsigned e = 0; e < s->key[k].event_count; e++)
+        remove_holder(&s->key[k].event[e], node);
+}
+
 void oracle_tail_lost(struct sim *s, const struct worker *w)
 {
     for (unsigned k = 0; k < s->keys; k++) {
@@ -28,11 +43,7 @@ void oracle_tail_lost(struct sim *s, const struct worker *w)
             if (worker_of_key(s, w->node, k) != w->index ||
                 oracle_node_covers(s, w->node, k, event->dot))
                 continue;
-            /* It holds back no horizon for what it does not remember. */
-            event->primaries &= (uint16_t) ~(1u << w->node);
-            event->survivors &= event->primaries;
-            if (event->primaries == 0)
-                event->primary_us = 0;
+            remove_holder(event, w->node);
             for (unsigned n = 0; n < s->nodes && event->node == w->node; n++)
                 event->orphan |= n != w->node && oracle_node_covers(s, n, k, event->dot);
         }

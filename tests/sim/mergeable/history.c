@@ -129,6 +129,20 @@ static void expire(struct sim *s, unsigned k, struct history *h)
     model_clear(&h->model, adds);
 }
 
+/* The documented limit: a write that reaches no primary before the horizon counts as deleted, unless the key has been there
+ * since before that write. */
+static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct history *h)
+{
+    const struct key *key = &s->key[k];
+    uint64_t begun = 0; /* stays 0 if the key has been purged */
+
+    for (unsigned i = 0; i < key->event_count; i++)
+        if (bits_has(&key_of(s, k)->beginnings, i) && bits_has(&h->events, i) &&
+            key->event[i].time > begun)
+            begun = key->event[i].time;
+    return oracle_stranded(s, k, e) && (begun == 0 || begun >= key->event[e].time);
+}
+
 /* The adds about which the siblings of one object disagree. */
 struct dispute {
     struct bits live;     /* in some sibling */
@@ -161,7 +175,8 @@ static void settle_dispute(struct sim *s, unsigned k, struct slice object, uint6
 
         if (bits_has(&d->live, i) &&
             (model_is_live(&h->model, i)
-                 ? bits_has(&s->key[k].buried, e) || bits_has(&s->key[k].stranded, e)
+                 ? bits_has(&s->key[k].buried, e) ||
+                       (bits_has(&s->key[k].stranded, e) && may_be_dropped(s, k, e, h))
                  : bits_has(&h->pruned, i))) {
             bits_add(&open, i);
             any = true;
@@ -445,7 +460,7 @@ void history_check_release(const struct worker *worker, const struct position *p
 
     sim_trace(s, "release", worker->node, k, 0);
     load(s, k, held(s, worker->node, k), now_ms, &own);
-    for (unsigned i = 0; i < walk->primaries && !s->wrong_clocks; i++) {
+    for (unsigned i = 0; i < walk->primaries && !s->clock_jumped_far; i++) {
         unsigned n = node_at(s, worker->node, walk->member[i]);
 
         load(s, k, held(s, n, k), now_ms, &other);
@@ -618,20 +633,6 @@ void history_replied(struct sim *s, const struct request *r, const struct coord_
 
 /* The end. */
 
-/* The documented limit: a write that reaches no primary before the horizon counts as deleted, unless the key has been there
- * since before that write. */
-static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct history *final)
-{
-    const struct key *key = &s->key[k];
-    uint64_t begun = 0; /* stays 0 if the key has been purged */
-
-    for (unsigned i = 0; i < key->event_count; i++)
-        if (bits_has(&key_of(s, k)->beginnings, i) && bits_has(&final->events, i) &&
-            key->event[i].time > begun)
-            begun = key->event[i].time;
-    return oracle_stranded(s, k, e) && (begun == 0 || begun >= key->event[e].time);
-}
-
 /* An empty or expired state may return, as a delete may. A live one must not. */
 static void check_stays_purged(struct sim *s, unsigned k, unsigned node)
 {
@@ -645,7 +646,7 @@ static void check_stays_purged(struct sim *s, unsigned k, unsigned node)
         bool back = sibling_is_live(&x, node_wall_ms(s, node)) &&
                     bits_has(&s->key[k].buried, event_of(s, k, x.dot));
 
-        if (!excuse_if(EXCUSE_WRONG_CLOCK, back && s->wrong_clocks) && back)
+        if (!excuse_if(EXCUSE_WRONG_CLOCK, back && s->clock_jumped_far) && back)
             sim_fail(s, "%s: a write has come back after it was deleted and purged",
                      s->key[k].name);
     }
