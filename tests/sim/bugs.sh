@@ -50,14 +50,14 @@ HORIZON_SKIPS_PEER 40 --repair : node .* purges a delete that node .* does not k
 LATE_IS_PURGED 150 --repair : node .* purges a delete that node .* does not know
 HORIZON_SURVIVES 6 --repair : answers a read without what others have
 DEAD_COMES_BACK 6 --repair : keeps a tombstone|has come back after it was deleted and purged
-AGREED_WITH_SKIPPED 6@26 --repair : node .* agrees with node .* as of a time when that had more
+AGREED_WITH_SKIPPED 6@38 --repair : node .* agrees with node .* as of a time when that had more
 AGREED_BEFORE_DURABLE 6 --repair : node .* says that it has what anti-entropy brought, and has not
 NO_SECOND_LOOK 40 --repair : anti-entropy brings node .* from node .* what it has had for long
 FOLD_DROPS_LEAF 6@9 --repair : write .*, which a fallback has kept for long, is not at node
 LISTED_ONLY_MINE 6 --repair : node .* agrees with node .* as of a time when that had more
 NOTHING_COUNTS 6 --repair : answers a read without what others have
 AWAY_SERVES 6 --repair : answers a read without what others have
-AWAY_DELIVERS 6 : node .* delivers .* although its vnode is away
+AWAY_DELIVERS 6 --scene stale-hints : node .* delivers .* although its vnode is away
 SURPLUS_DROPPED_EARLY 40 --repair : node .* drops its surplus vnode, and node .* lacks what it has
 SWITCH_BEFORE_WHOLE 150 --ring : node .* reads a list in which only .* of .* have write
 FILLED_BY_ONE rare --ring : reads a list in which only|a strict read does not see
@@ -83,7 +83,7 @@ SHORT_LISTS_IGNORED rare --ring : reads a list in which only|a strict read does 
 YOUNGER_IS_DEAD 6 --repair : write .*, which a fallback has kept for long, is not at node
 SENT_IS_HELD 6 : replicas 0 and .* differ after
 LATE_ACK_COUNTS 60 : node .* removes its hint for node .*, which does not have the object
-ONE_SIDE_LEARNS 6 : node .* agrees with node .* as of a time when that had more
+ONE_SIDE_LEARNS 6@13 : node .* agrees with node .* as of a time when that had more
 KNOWN_IS_DURABLE 6 : was answered with a write that was never stored
 OWN_EXECUTION_COUNTS 6 : write .* is back beside write .*, which has superseded its retry
 RETRY_COMES_BACK 40 : write .* is back beside write .*, which has superseded its retry
@@ -166,7 +166,7 @@ LAPSED_EXPIRY_JOINS_LATE 6 --scene lapsed-expiry : has .*, and its history gives
 READ_AWAITS_LAGGING 6 --scene lagging-third : waits for the repair of a lagging primary|failed with NOQUORUM
 REPAIR_AWAITS_STALE 6 --scene lost-pages : keeps a version that nobody can repair
 PURGE_UNGUARDED 12 --scene purged-at-fallback : a purged member has come back
-INCOMPLETE_NEVER_STALE 6 --repair : a node that was away for long answers a read
+INCOMPLETE_NEVER_STALE 6 --scene lone-fallback : a returning fallback answers before anti-entropy
 PULL_IGNORES_RESET 20 --scene reset-pull : a pull still waits
 CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script
@@ -181,7 +181,7 @@ WATERMARK_ANY_VIEW 6 --scene removal : the watermark of node .* moves although n
 JOINED_EMPTY 6 --scene join : at node .* \(request .*\) misses write
 JOINED_FROM_ONE 6 --scene join : at node .* \(request .*\) misses write
 DRAINED_BEFORE 6 --scene drain : the data centre of node .* leaves with write
-DRAINED_WITHOUT_FALLBACKS 6 --scene fallback : the data centre of node .* leaves with write
+DRAINED_WITHOUT_FALLBACKS 6@36 --scene fallback : the data centre of node .* leaves with write
 REMOVED_RETURNS 6 --scene removal : node .* shows write .*, which was deleted and purged
 SHIP_HINT_FORGOTTEN 6 --scene fallback : node .* writes without a hint for data centre
 SHIP_HINT_BEFORE_ACK 6 --scene cut : node .* removes its hint, and data centre .* has .* copies of write

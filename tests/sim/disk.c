@@ -530,10 +530,9 @@ void disk_wipe(struct sim *s, unsigned node)
     image_copy(&d->durable, &empty);
     for (unsigned k = 0; k < SIM_ROWS; k++)
         blob_set(&d->flushed[k], NULL);
-    for (unsigned k = 0; k < s->keys; k++) {
+    for (unsigned k = 0; k < s->keys; k++)
         pages_erase(s, node, k);
-        oracle_copy_lost(s, node, k);
-    }
+    oracle_disk_replaced(s, node);
     memset(d->dirty_ms, 0, sizeof d->dirty_ms);
     if (!COORD_BUG(HORIZON_SURVIVES)) {
         memset(d->vnode, 0, sizeof d->vnode);
@@ -575,8 +574,7 @@ void disk_restore(struct sim *s, unsigned node)
         blob_set(&d->durable.given[k], NULL);
         d->dirty_ms[k] = 0;
     }
-    for (unsigned k = 0; k < s->keys; k++)
-        oracle_copy_lost(s, node, k);
+    oracle_disk_replaced(s, node);
     s->node[node].unnoticed = sim_percent(s, 40);
     for (unsigned p = 0; p < SIM_PARTITIONS; p++)
         if (d->vnode[p].id != 0 && !COORD_BUG(BACKUP_KEEPS_ID) && !s->node[node].unnoticed) {

@@ -416,6 +416,8 @@ struct write_event { /* one dot */
     struct bits direct;   /* events that it supersedes by its own context */
     struct bits past;     /* and those that these supersede, and so on */
     struct bits restores; /* of a patch: the events whose changes it has */
+
+    uint16_t surviving_fallbacks; /* as `survivors`, for the nodes that are no primaries */
 };
 
 struct issued {
@@ -442,6 +444,7 @@ struct key {
     struct bits buried;                 /* deletes that were purged, and all that they supersede */
     struct bits collected;              /* deletes superseded unseen, where siblings piled up */
     struct bits stranded;               /* see oracle_stranded() */
+    bool purged_early;                  /* within hint_age of the delete, by true time */
     struct history_key *history;
     struct disk_pages *pages;
 };
@@ -477,6 +480,10 @@ uint32_t oracle_write(struct sim *s, const struct write *w);
  * longer than hints are kept cannot be told from one who has missed its deletion, and what it has
  * counts as deleted. That is what horizons cost; true if it may have happened to this event. */
 bool oracle_stranded(struct sim *s, unsigned key, unsigned event);
+/* A watermark drops the siblings of `o` that are not in `rest`, which may be NULL. */
+void oracle_note_dropped(const struct object *o, const struct object *rest);
+/* Has a watermark dropped the event, or was each node that held it force-removed? */
+bool oracle_may_be_lost(const struct sim *s, unsigned key, unsigned event);
 /* Does one object cover all siblings of another? */
 bool oracle_covers(struct sim *s, unsigned key, const struct blob *of, const struct blob *by);
 /* The bytes of a write's value; valid until the next call. */
@@ -509,8 +516,10 @@ void oracle_converged(struct sim *s, bool by_hints_alone);
 void oracle_worker_gone(struct sim *s, const struct worker *w);
 /* The worker has forgotten something: of what it has coordinated, what do others hold? */
 void oracle_tail_lost(struct sim *s, const struct worker *w);
-/* The node's copy of the key is gone, damaged, or replaced by an old one. */
+/* The node's copy of the key is gone or damaged. */
 void oracle_copy_lost(struct sim *s, unsigned node, unsigned key);
+/* The node's disk is now empty, or an old copy. */
+void oracle_disk_replaced(struct sim *s, unsigned node);
 /* A replica's answer reaches a reading coordinator, which then has to repair what is stale. */
 void oracle_read_sent(struct sim *s, const struct worker *from, uint64_t request);
 void oracle_read_done(struct sim *s, struct worker *to, unsigned from,

@@ -410,10 +410,12 @@ static void note_primary(struct sim *s, unsigned node, unsigned k, const struct 
         primary |= walk->member[i] == member;
     /* One that will be none when the partition has moved does not hold back the horizons of the others. */
     primary &= other->count == 0 || ring_walk_primary(other, member) >= 0;
-    for (unsigned e = 0; primary && e < s->key[k].event_count; e++) {
+    for (unsigned e = 0; e < s->key[k].event_count; e++) {
         struct write_event *event = &s->key[k].event[e];
 
-        if (!bits_has(&held, e))
+        if (bits_has(&held, e) && !primary && s->dcs != NULL && dc_preserves(s, node, event))
+            event->surviving_fallbacks |= (uint16_t)(1u << node);
+        if (!bits_has(&held, e) || !primary)
             continue;
         event->primaries |= (uint16_t)(1u << node);
         if (s->dcs != NULL && dc_preserves(s, node, event))
@@ -819,7 +821,7 @@ static void check_key(struct sim *s, unsigned k)
 {
     struct key *key = &s->key[k];
     const struct blob *b = replica(s, k, 0);
-    struct bits seen, siblings, covered;
+    struct bits seen, siblings, covered, excused = {{0}};
     uint64_t items = 0;
 
     oracle_seen(s, k, b == NULL ? slice_of(NULL, 0) : slice_of(b->bytes, b->len), &seen, &siblings,
@@ -830,13 +832,16 @@ static void check_key(struct sim *s, unsigned k)
         if (bits_has(&siblings, e))
             items |= s->write[key->event[e].write].items;
     for (unsigned e = 0; e < key->event_count; e++)
-        if (!bits_has(&siblings, e) && oracle_stranded(s, k, e))
+        if (!bits_has(&siblings, e) && (oracle_stranded(s, k, e) || bits_has(&key->stranded, e)) &&
+            oracle_may_be_lost(s, k, e)) {
+            bits_add(&excused, e);
             items |= s->write[key->event[e].write].items;
+        }
     bits_join(&seen, &key->buried);
     struct bits present = seen;
 
     account_for(s, key, &present);
-    bits_join(&seen, &key->stranded);
+    bits_join(&seen, &excused);
     if (s->dcs != NULL && b != NULL && dc_was_removed(s))
         add_overwritten(key, slice_of(b->bytes, b->len), &seen);
     /* The write that collected a delete may have been discarded as a duplicate. The delete's effect remains. */
@@ -850,7 +855,7 @@ static void check_key(struct sim *s, unsigned k)
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&siblings, e) && bits_has(&key->buried, e) &&
             s->write[key->event[e].write].kind != WRITE_DELETE && !s->mergeable &&
-            !excuse_if(EXCUSE_WRONG_CLOCK, s->clock_jumped_far))
+            !excuse_if(EXCUSE_WRONG_CLOCK, s->clock_jumped_far && !key->purged_early))
             sim_fail(s, "%s: write %u has come back after it was deleted and purged", key->name,
                      key->event[e].write);
     for (uint32_t i = 0; i < key->acked_count; i++) {
@@ -860,7 +865,7 @@ static void check_key(struct sim *s, unsigned k)
         if (!s->mergeable) /* history.c counts the others */
             excuse_if(s->dcs != NULL && dc_was_removed(s) ? EXCUSE_REMOVED_WRITE
                                                           : EXCUSE_LATE_WRITE,
-                      !overlaps(&w->events, &present) && overlaps(&w->events, &key->stranded));
+                      !overlaps(&w->events, &present) && overlaps(&w->events, &excused));
         if (excuse_if(EXCUSE_FALLBACK_WRITE,
                       !overlaps(&w->events, &seen) && is_kept(s, k, key->acked[i])))
             continue;

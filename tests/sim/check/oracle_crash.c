@@ -23,6 +23,7 @@ bool oracle_node_covers(struct sim *s, unsigned node, unsigned k, struct dot d)
 static void remove_holder(struct write_event *event, unsigned node)
 {
     event->primaries &= (uint16_t) ~(1u << node);
+    event->surviving_fallbacks &= (uint16_t) ~(1u << node);
     event->survivors &= event->primaries;
     if (event->primaries == 0)
         event->primary_us = 0;
@@ -32,6 +33,14 @@ void oracle_copy_lost(struct sim *s, unsigned node, unsigned k)
 {
     for (unsigned e = 0; e < s->key[k].event_count; e++)
         remove_holder(&s->key[k].event[e], node);
+}
+
+void oracle_disk_replaced(struct sim *s, unsigned node)
+{
+    for (unsigned k = 0; k < s->keys; k++)
+        for (unsigned e = 0; e < s->key[k].event_count; e++)
+            if (!oracle_node_covers(s, node, k, s->key[k].event[e].dot))
+                remove_holder(&s->key[k].event[e], node);
 }
 
 void oracle_tail_lost(struct sim *s, const struct worker *w)

@@ -259,6 +259,9 @@ void check_purge(struct sim *s, unsigned node, unsigned k)
                      node, primary);
     }
     oracle_seen(s, k, slice_of(b->bytes, b->len), &seen, &siblings, &covered);
+    for (unsigned e = 0; e < s->key[k].event_count; e++)
+        s->key[k].purged_early |=
+            bits_has(&siblings, e) && s->now < s->key[k].event[e].at_us + MS(s->hint_age_ms);
     add_twins(s, k, b, &seen);
     bits_join(&s->key[k].buried, &seen);
     sim_trace(s, "purge", node, k, 0);
@@ -270,6 +273,8 @@ void check_drop(struct sim *s, unsigned node, unsigned k)
 
     if (k < s->keys && b != NULL && !check_buried(s, k, b))
         sim_fail(s, "%s: node %u drops as dead what nobody has deleted", s->key[k].name, node);
+    if (b != NULL && object_open(&opened, slice_of(b->bytes, b->len)) == 0)
+        oracle_note_dropped(&opened, NULL);
 }
 
 void check_surplus(struct sim *s, unsigned node, unsigned partition)

@@ -646,7 +646,9 @@ static void check_stays_purged(struct sim *s, unsigned k, unsigned node)
         bool back = sibling_is_live(&x, node_wall_ms(s, node)) &&
                     bits_has(&s->key[k].buried, event_of(s, k, x.dot));
 
-        if (!excuse_if(EXCUSE_WRONG_CLOCK, back && s->clock_jumped_far) && back)
+        if (!excuse_if(EXCUSE_WRONG_CLOCK,
+                       back && s->clock_jumped_far && !s->key[k].purged_early) &&
+            back)
             sim_fail(s, "%s: a write has come back after it was deleted and purged",
                      s->key[k].name);
     }
@@ -667,14 +669,15 @@ static void check_final(struct sim *s, unsigned k)
             bits_join(&buried, &key->event[e].restores);
     for (unsigned e = 0; e < key->event_count && !s->options.early; e++) {
         bool lost = !bits_has(&h.events, e) && !bits_has(&buried, e);
+        bool explained = lost && oracle_may_be_lost(s, k, e);
 
         if (lost && s->options.log)
             printf("           %s: lacks write %u, made by node %u at %.6f\n", key->name,
                    key->event[e].write, key->event[e].node, (double)key->event[e].at_us / 1e6);
         if (s->write[key->event[e].write].acked &&
             !(s->dcs != NULL &&
-              excuse_if(EXCUSE_REMOVED_WRITE, lost && dc_has_lost(s, &key->event[e]))) &&
-            !excuse_if(EXCUSE_LATE_WRITE, lost && may_be_dropped(s, k, e, &h)) && lost)
+              excuse_if(EXCUSE_REMOVED_WRITE, explained && dc_has_lost(s, &key->event[e]))) &&
+            !excuse_if(EXCUSE_LATE_WRITE, explained && may_be_dropped(s, k, e, &h)) && lost)
             sim_fail(s, "%s: acknowledged write %u is no part of the final state", key->name,
                      key->event[e].write);
     }

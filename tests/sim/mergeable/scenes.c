@@ -449,6 +449,36 @@ static void play_purged_and_created(struct sim *s)
         sim_fail(s, "a fallback keeps a purged version");
 }
 
+/* A fallback returns with a purged key while all primaries are down. */
+static void play_lone_fallback(struct sim *s)
+{
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    run_command(s, FIRST, MODEL_INCREMENT, 0);
+    delete_and_purge(s);
+    run_only(s, PLACE(FALLBACK));
+    const struct request *read = client_check_one(s, KEY, node_of(s, FALLBACK), 1);
+
+    client_check_wait(s);
+    if (read->status == 0)
+        sim_fail(s, "a returning fallback answers before anti-entropy");
+}
+
+/* A fallback with recent hints is stale, as after a restore. The hints must wait for anti-entropy. */
+static void play_stale_hints(struct sim *s)
+{
+    unsigned node = node_of(s, FALLBACK);
+
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    run_command(s, FIRST, MODEL_INCREMENT, 0);
+    s->repair_paused = true;
+    s->node[node].disk.vnode[s->key[KEY].partition].standing = STANDING_AWAY;
+    run_only(s, ALL_NODES);
+    pass_time(s, SEC(5));
+    if (disk_hints(s, node) == 0)
+        sim_fail(s, "a stale fallback has lost its hints");
+    s->repair_paused = false;
+}
+
 /* The second primary gets an old copy of its data directory, and will notice that. Only the third one stays up. */
 static void restore_second(struct sim *s)
 {
@@ -518,6 +548,8 @@ static const struct scene {
     {"purged-and-created", play_purged_and_created, 3, false, 4000, 96},
     {"purged-in-copy", play_purged_in_copy, 3, false, 4000, 48},
     {"purged-pages", play_purged_pages, 3, false, 4000, 48},
+    {"lone-fallback", play_lone_fallback, 3, false, 4000, 96},
+    {"stale-hints", play_stale_hints, 3, false, 60000, 96},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 
