@@ -156,13 +156,13 @@ uint64_t coord_large_extend_quorum(struct coord *c, const struct asker *asker, u
     return deadline_us + 1000ull * c->conf.timeout_ms * timeouts;
 }
 
-/* The primaries that may yet acknowledge are better copies. */
+/* The primaries that may yet acknowledge are better copies. A retry does not count on them: they have failed once. */
 static bool is_needed(const struct request *r, uint8_t target)
 {
     struct put p = r->u.put;
 
     p.setup.awaits_all = false;
-    return !p.answered && !put_can_spare(&p, target, 0);
+    return !p.answered && (p.retried || !put_can_spare(&p, target, 0));
 }
 
 /* A primary that lags hands its patch to the next one. Reads cannot see a patch, so only a sloppy quorum may count it. */
@@ -217,8 +217,11 @@ void coord_large_offer_patch(struct coord *c, struct request *r, uint8_t target)
 
     if (p->state[target] != PUT_TARGET_SENT && p->state[target] != PUT_TARGET_LATE)
         return;
-    if (r->written.len == 0 || recipient == PUT_NOBODY || !is_needed(r, target) ||
-        COORD_BUG(PATCH_NOT_SENT) || send_patch(c, r, target, recipient) != 0)
+    bool possible = r->written.len > 0 && recipient != PUT_NOBODY, needed = is_needed(r, target);
+
+    r->u.put.patch_withheld |= possible && !needed;
+    if (!possible || !needed || COORD_BUG(PATCH_NOT_SENT) ||
+        send_patch(c, r, target, recipient) != 0)
         coord_put_event(c, r, (struct put_event){.kind = PUT_ON_FAIL, .target = target});
     else /* the primary still needs the real object if the patch becomes a sibling there */
         coord_put_keep_hint(c, r, target < p->setup.primaries ? target : recipient);

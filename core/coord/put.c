@@ -246,7 +246,9 @@ static bool try_later(struct put *p, uint64_t now_us)
         return true;
     for (uint8_t i = 0; i < p->setup.count; i++)
         failed |= p->state[i] == PUT_TARGET_FAILED;
-    if (!failed || now_us + p->setup.again_us >= p->patience_us)
+    bool owes_patch = p->patch_withheld && !p->retried;
+
+    if (!failed || (now_us + p->setup.again_us >= p->patience_us && !owes_patch))
         return false;
     p->again_us = now_us + p->setup.again_us;
     return true;
@@ -265,6 +267,7 @@ static uint8_t hint_of_retry(const struct put *p, uint8_t target)
 static void try_again(struct put *p, uint64_t now_us, struct put_actions *actions)
 {
     p->again_us = UINT64_MAX;
+    p->retried = true;
     for (uint8_t i = 0; i < p->setup.count; i++) {
         if (p->state[i] != PUT_TARGET_FAILED)
             continue;

@@ -74,6 +74,8 @@ struct put {
     bool answered;        /* PUT_DO_REPLY was given */
     bool delayed;         /* only awaits_all holds the answer back */
     bool closed;
+    bool patch_withheld; /* from a replica without pages, because primaries were still to answer */
+    bool retried;        /* the failed targets have been tried again */
     uint8_t state[LIMIT_WALK];     /* enum put_target_state */
     uint8_t holds_for[LIMIT_WALK]; /* fallback: the primary in whose place it stands */
     uint32_t pulling;              /* bits of the fallbacks that must pull a collection's pages */

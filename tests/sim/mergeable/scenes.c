@@ -311,6 +311,20 @@ static void play_lagging_third(struct sim *s)
         sim_fail(s, "a command waits for the repair of a lagging primary");
 }
 
+/* A fallback lacks the pages, and says so before a slow, stale primary refuses. The quorum then needs the fallback's patch. */
+static void play_late_refusal(struct sim *s)
+{
+    struct node *stale = &s->node[node_of(s, SECOND)];
+
+    s->repair_paused = true;
+    run_only(s, PLACE(FIRST) | PLACE(SECOND) | PLACE(FALLBACK));
+    stale->disk.vnode[s->key[KEY].partition].standing = STANDING_AWAY;
+    stale->slow_us = MS(10) << s->options.seed % 4;
+    set_members(s, FIRST, FILLED, MODEL_MEMBERS);
+    stale->slow_us = 0;
+    s->repair_paused = false;
+}
+
 /* A link loses the request of a pull, and is back at once. */
 static void play_reset_pull(struct sim *s)
 {
@@ -550,6 +564,7 @@ static const struct scene {
     {"purged-pages", play_purged_pages, 3, false, 4000, 48},
     {"lone-fallback", play_lone_fallback, 3, false, 4000, 96},
     {"stale-hints", play_stale_hints, 3, false, 60000, 96},
+    {"late-refusal", play_late_refusal, 3, false, 60000, 48},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 
