@@ -22,6 +22,7 @@ struct disk_pages {
     uint32_t damaged, purged; /* bit per node */
     uint32_t awaits_scrub;    /* likewise: it may have garbage until the daily scrub */
     uint64_t put_us;          /* when a node has last stored one */
+    uint64_t released_us;     /* when a node has last released expired members */
 };
 
 uint32_t pages_leaf_bytes(uint64_t seed)
@@ -387,17 +388,39 @@ static void await_exact_pages(struct sim *s, unsigned node, unsigned key)
     }
 }
 
+void pages_note_release(struct sim *s, unsigned key)
+{
+    pages_of(s, key)->released_us = s->now;
+}
+
+/* Runs for a while, and returns the start of the period in which nothing may be written. */
+static uint64_t run_quiet_period(struct sim *s)
+{
+    sim_run_until(s, s->now + SEC(7)); /* scrubs may release removed trees */
+    uint64_t since_us = s->now;
+
+    sim_run_until(s, s->now + SEC(3));
+    return since_us;
+}
+
+static void check_quiet(struct sim *s, unsigned k, uint64_t since_us)
+{
+    for (unsigned n = 0; n < s->nodes; n++)
+        if (s->node[n].disk.stored_us[k] > since_us && traverse(s, n, k, NULL).has_trees)
+            sim_fail(s, "%s: node %u still writes after healing", s->key[k].name, n);
+}
+
 void pages_check_final(struct sim *s)
 {
     for (unsigned n = 0; n < s->nodes; n++)
         for (unsigned k = 0; s->node[n].up && k < s->keys; k++)
             await_exact_pages(s, n, k);
-    sim_run_until(s, s->now + SEC(7)); /* those scrubs may release removed trees */
-    uint64_t since_us = s->now;
+    uint64_t since_us = run_quiet_period(s);
 
-    sim_run_until(s, s->now + SEC(3));
-    for (unsigned n = 0; n < s->nodes; n++)
-        for (unsigned k = 0; k < s->keys; k++)
-            if (s->node[n].disk.stored_us[k] > since_us && traverse(s, n, k, NULL).has_trees)
-                sim_fail(s, "%s: node %u still writes after healing", s->key[k].name, n);
+    for (unsigned k = 0; k < s->keys; k++) {
+        /* The periodic scrub releases an expired key once, at any time. That write must be the last. */
+        if (pages_of(s, k)->released_us + SEC(7) > since_us)
+            since_us = run_quiet_period(s);
+        check_quiet(s, k, since_us);
+    }
 }

@@ -27,6 +27,8 @@ void pages_copy(struct sim *s, unsigned node, unsigned key, enum pages_image to,
 void pages_erase(struct sim *s, unsigned node, unsigned key);
 /* The object has been purged, and its pages remain. */
 void pages_note_purge(struct sim *s, unsigned node, unsigned key);
+/* A node replaces an expired collection with a version without members. */
+void pages_note_release(struct sim *s, unsigned key);
 /* Lose one page, if there is any. */
 bool pages_damage(struct sim *s, unsigned node, unsigned key);
 bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key);

@@ -317,6 +317,19 @@ static void end_copy(struct sim *s, struct copy *c)
     free(c);
 }
 
+/* Has each sibling been purged, or dropped by a watermark? One that is merely old must still be copied. */
+static bool is_discarded(struct sim *s, unsigned k, const struct blob *b)
+{
+    struct bits seen, siblings, covered;
+
+    oracle_seen(s, k, slice_of(b->bytes, b->len), &seen, &siblings, &covered);
+    for (unsigned e = 0; e < s->key[k].event_count; e++)
+        if (bits_has(&siblings, e) && !bits_has(&s->key[k].buried, e) &&
+            !(oracle_stranded(s, k, e) && oracle_may_be_lost(s, k, e)))
+            return false;
+    return true;
+}
+
 /* Has the receiver everything on disk? Then both have agreed as of when it was read. */
 static void confirm(struct sim *s, const struct event *e)
 {
@@ -324,7 +337,7 @@ static void confirm(struct sim *s, const struct event *e)
     bool all = true;
 
     for (unsigned k = 0; k < s->keys && all; k++)
-        all = c->object[k] == NULL || (s->repair && check_buried(s, k, c->object[k])) ||
+        all = c->object[k] == NULL || (s->repair && is_discarded(s, k, c->object[k])) ||
               oracle_covers(s, k, c->object[k], s->node[c->to].disk.durable.object[k]);
     if (!all && s->now < c->give_up) {
         sim_after(s, MS(20), confirm, c, 0, 0);

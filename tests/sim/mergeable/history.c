@@ -459,6 +459,7 @@ void history_check_release(const struct worker *worker, const struct position *p
     struct history own, other;
 
     sim_trace(s, "release", worker->node, k, 0);
+    pages_note_release(s, k);
     load(s, k, held(s, worker->node, k), now_ms, &own);
     for (unsigned i = 0; i < walk->primaries && !s->clock_jumped_far; i++) {
         unsigned n = node_at(s, worker->node, walk->member[i]);
