@@ -63,11 +63,15 @@ def a_returning_fallback_does_not_serve_a_purged_value():
 
 @case
 def it_drops_the_value_and_stands_in_again():
+    deleted = version(FALLBACK, KEY, b"digest")
+    equal(version(FALLBACK, KEY, b"siblings"), 1)
     for k in PRIMARIES:
         cluster.run("start", k)
     eventually("an empty fallback", lambda: version(FALLBACK, KEY, b"siblings") == 0)
     eventually("primaries in sync", lambda: all(version(k, KEY, b"standing") == b"whole" for k in PRIMARIES))
-    equal([version(k, KEY, b"siblings") for k in PRIMARIES], [0, 0, 0])
+    assert deleted not in [version(k, KEY, b"digest") for k in PRIMARIES]
+    # A journal's replay can restore the tombstone.
+    eventually("the second purge", lambda: all(version(k, KEY, b"siblings") == 0 for k in PRIMARIES))
     write_with_fallback("new")
     equal(call(1, "CW.GET", KEY)[b"values"], [b"new"])
 

@@ -23,16 +23,16 @@ def fallbacks_serve_a_collection_of_up_to_2_mib() -> None:
     with cluster.redis(owners[0]) as r:
         fill(r, "SADD", SMALL)
         fields = [word for i in range(PAGED) for word in (member(i), "v" * 8000)]
-        r("HSET", LARGE, *fields)
         for words in (("a", "v" * 2000, "b", "v" * 2000), ("c", 1)):
             r.pipeline([("HSET", cart, *words) for cart in CARTS])
-        await_agreement(r, SMALL, LARGE)
+        await_agreement(r, SMALL)
         cluster.run("kill", owners[2])
         r("SET", REUSED, 1)
         r("DEL", REUSED)
         r("CW.PUT", "{key}barrier", 1, "W", 3)  # a fallback has the tombstone, and misses the new key
         for k in fallbacks:
             cluster.run("kill", k)
+        r("HSET", LARGE, *fields)  # a running fallback would take this write if a primary were slow
         r("HSET", REUSED, *fields)
         r("HSET", REUSED, "host", 1)
         for k in fallbacks:
