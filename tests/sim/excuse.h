@@ -15,6 +15,7 @@
     X(LATE_REPLY, "replies", "late, because a job of their key made progress")                     \
     X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \
     X(NO_QUORUM, "failed requests", "no quorum was known to be healthy")                           \
+    X(LOST_PAGE, "failed requests", "each reachable primary had lost a page of the key")           \
     X(NO_PRIMARY, "failed requests",                                                               \
       "only fallbacks were up, and they lacked the key or its pages")                              \
     X(STALLED_PULL, "failed requests", "a pull of their key had lost a message")                   \

@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "core/object/object_patch.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/pages.h"
 
 /* Nodes that can have served a request all the time: they and everything between them were well, and
  * whoever is not among them was known to be down. 0 if that cannot be said. */
@@ -134,7 +135,7 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
     const struct quorum_rule *rule = &s->rule[key->strict];
     const struct ring_walk *walk = &s->node[r->node].index.walk[key->partition];
     unsigned need = r->is_write ? (r->w != 0 ? r->w : rule->w) : (r->r != 0 ? r->r : rule->r);
-    unsigned all = 0, primaries = 0;
+    unsigned all = 0, primaries = 0, damaged = 0;
 
     if (r->is_write && r->dw > need)
         need = r->dw;
@@ -150,6 +151,7 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
 
         all += in;
         primaries += in && i < key->n;
+        damaged += in && i < key->n && pages_are_missing(s, walk->member[i], r->key);
     }
     bool had_quorum = primaries >= r->pw && (key->strict ? primaries : all) >= need && well != 0;
 
@@ -159,7 +161,8 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         !excuse_if(EXCUSE_LOST_MESSAGE, s->net.lost_at >= r->accepted_at) &&
         !excuse_if(EXCUSE_STALLED_PULL, has_met_stalled_pull(s, r)) &&
         !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r)) &&
-        !excuse_if(EXCUSE_OLDER_RING, has_newer_fallback(s, r, well)))
+        !excuse_if(EXCUSE_OLDER_RING, has_newer_fallback(s, r, well)) &&
+        !excuse_if(EXCUSE_LOST_PAGE, damaged > 0 && damaged == primaries))
         sim_fail(s,
                  "%s: request %u failed with %s (need %u got %u) although %u nodes, %u of them "
                  "primaries, were there for it",
