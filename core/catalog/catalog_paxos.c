@@ -337,7 +337,7 @@ static bool propose_request(struct catalog_paxos *p, struct catalog_draft *d,
         end_request(p, 0);
         return false;
     }
-    if (p->request.state == REQUEST_WAITING)
+    if (p->request.state != REQUEST_PROPOSED)
         p->request.id = rand_next(&p->rand);
     store_le64(id, p->request.id);
     catalog_draft_put(d, CATALOG_LAST_CHANGE, own_node_id(p), slice_of(id, sizeof id));
@@ -422,7 +422,8 @@ static void follow_replica(struct catalog_paxos *p)
         !COORD_BUG(CATALOG_REPEATS_CHANGE))
         end_request(p, 0);
     else
-        p->request.state = REQUEST_WAITING;
+        p->request.state =
+            COORD_BUG(CATALOG_REFUSES_OVERTAKEN) ? REQUEST_WAITING : REQUEST_OVERTAKEN;
 }
 
 /* Until when does this hub leave the next change to others? Without this, hubs would keep ending each other's rounds. */
@@ -519,9 +520,10 @@ void catalog_paxos_request(struct catalog_paxos *p, uint64_t since_ms)
     p->request.since_ms = since_ms;
 }
 
+/* A member that is cut off may still hold an overtaken proposal, and a forced recovery there would apply it. */
 int catalog_paxos_cancel(struct catalog_paxos *p)
 {
-    bool was_proposed = p->request.state == REQUEST_PROPOSED;
+    bool was_proposed = p->request.state != REQUEST_WAITING;
 
     ASSERT(p->request.state != REQUEST_NONE);
     p->request.state = REQUEST_NONE;

@@ -67,7 +67,8 @@ struct catalog_paxos {
     uint64_t paused_until_ms;
 
     struct {
-        enum { REQUEST_NONE, REQUEST_WAITING, REQUEST_PROPOSED } state;
+        /* OVERTAKEN: it was proposed, and another change has been decided in its place. */
+        enum { REQUEST_NONE, REQUEST_WAITING, REQUEST_PROPOSED, REQUEST_OVERTAKEN } state;
         uint64_t since_ms;
         uint64_t id; /* PROPOSED: what the change writes to this node's CATALOG_LAST_CHANGE */
     } request;

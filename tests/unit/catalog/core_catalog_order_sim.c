@@ -583,14 +583,21 @@ static void disturb(void)
     }
 }
 
+/* A call draws only one of its arguments, because compilers evaluate them in different orders. */
 static void act(void)
 {
     struct node *n = any_node();
 
-    if (below(4) == 0 && n->request.kind == NONE)
-        submit(n, NEW_PASSWORD + below(4), below(USERS));
-    if (below(60) == 0)
-        edit_file(below(USERS), below(5));
+    if (below(4) == 0 && n->request.kind == NONE) {
+        unsigned kind = NEW_PASSWORD + below(4);
+
+        submit(n, kind, below(USERS));
+    }
+    if (below(60) == 0) {
+        unsigned user = below(USERS);
+
+        edit_file(user, below(5));
+    }
     if (below(30) == 0 && n->file < world.version)
         n->file += 1 + below(world.version - n->file);
     n->reading_due |= below(30) == 0;
