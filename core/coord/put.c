@@ -237,23 +237,6 @@ static void close_it(struct put *p, struct put_actions *actions)
     p->closed = true;
 }
 
-/* Too few are left. Is it worth trying those who failed once more, later? */
-static bool try_later(struct put *p, uint64_t now_us)
-{
-    bool failed = false;
-
-    if (p->again_us != UINT64_MAX)
-        return true;
-    for (uint8_t i = 0; i < p->setup.count; i++)
-        failed |= p->state[i] == PUT_TARGET_FAILED;
-    bool owes_patch = p->patch_withheld && !p->retried;
-
-    if (!failed || (now_us + p->setup.again_us >= p->patience_us && !owes_patch))
-        return false;
-    p->again_us = now_us + p->setup.again_us;
-    return true;
-}
-
 /* An old primary that knows that the ring change is complete accepts only objects with a hint. */
 static uint8_t hint_of_retry(const struct put *p, uint8_t target)
 {
@@ -262,6 +245,24 @@ static uint8_t hint_of_retry(const struct put *p, uint8_t target)
     if (target >= p->setup.primaries || next == 0 || (next >> target & 1) != 0)
         return p->holds_for[target];
     return (uint8_t)__builtin_ctz(next);
+}
+
+/* Too few are left. Is it worth trying those who failed once more, later? */
+static bool try_later(struct put *p, uint64_t now_us)
+{
+    bool failed = false;
+    bool differs = p->patch_withheld && !p->retried; /* the retry is no mere repetition */
+
+    if (p->again_us != UINT64_MAX)
+        return true;
+    for (uint8_t i = 0; i < p->setup.count; i++) {
+        failed |= p->state[i] == PUT_TARGET_FAILED;
+        differs |= p->state[i] == PUT_TARGET_FAILED && hint_of_retry(p, i) != p->holds_for[i];
+    }
+    if (!failed || (now_us + p->setup.again_us >= p->patience_us && !differs))
+        return false;
+    p->again_us = now_us + p->setup.again_us;
+    return true;
 }
 
 static void try_again(struct put *p, uint64_t now_us, struct put_actions *actions)

@@ -291,10 +291,11 @@ static void test_an_old_owner_that_has_completed_still_counts_for_a_joint_write(
         strict, {.n = 3, .r = 1, .w = 3}, {.n = 3, .r = 2, .w = 3, .pw = 3, .sloppy = true}};
 
     (void)state;
-    for (size_t i = 0; i < sizeof rules / sizeof rules[0]; i++) {
+    for (size_t run = 0; run < 2 * (sizeof rules / sizeof rules[0]); run++) {
+        size_t i = run / 2;
         struct kit *k = changing(rules[i]);
 
-        k->conf.patience_ms = 500;
+        k->conf.patience_ms = run % 2 == 0 ? 500 : 0;
         coord_set_conf(kit_node(k, 0, 0)->coord, &k->conf);
         all_know(k, RING_CLOSED);
         has_completed(k, OLD);
