@@ -188,8 +188,7 @@ static void check_shown(struct sim *s, const struct request *r, const struct coo
     unsigned needed = r->r != 0 ? r->r : rule->r < key->n ? rule->r : key->n;
     struct bits seen, siblings, covered;
 
-    if (r->is_write || !rule->blocking_repair || s->amnesia || s->options.early ||
-        reply->status != 0)
+    if (r->is_write || !rule->blocking_repair || s->options.early || reply->status != 0)
         return;
     if (s->dcs != NULL)
         needed = dc_quorum(s, s->node[r->node].site, needed);
@@ -200,7 +199,7 @@ static void check_shown(struct sim *s, const struct request *r, const struct coo
         if (!bits_has(&siblings, e) || bits_has(&key->buried, e))
             continue;
         for (unsigned n = 0; n < s->nodes; n++)
-            copies += oracle_node_has(s, n, r->key, key->event[e].write);
+            copies += s->amnesiacs >> n & 1 || oracle_node_has(s, n, r->key, key->event[e].write);
         if (copies < needed)
             sim_fail(s,
                      "%s: a read that repairs first shows write %u, of which there are %u copies",

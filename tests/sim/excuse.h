@@ -9,9 +9,12 @@
 #define EXCUSES(X)                                                                                 \
     X(LATE_VALUE, "values", "a sibling came from behind the tombstone horizon")                    \
     X(LATE_WRITE, "acknowledged writes", "lost, because no primary had them within hint_age")      \
+    X(LATE_COPY, "missing copies", "no primary had the write within hint_age")                     \
     X(REMOVED_WRITE, "acknowledged writes", "lost with a force-removed data centre")               \
     X(FALLBACK_WRITE, "acknowledged writes", "left at a fallback, in a run without anti-entropy")  \
-    X(WRONG_CLOCK, "final siblings", "deleted and purged, but back after a clock had jumped")      \
+    X(WRONG_CLOCK, "siblings", "deleted and purged, but back after a clock had jumped")            \
+    X(EARLY_EXPIRY, "early expiries", "a clock was wrong")                                         \
+    X(WATERMARK_CLOCK, "moves of a watermark", "unchecked, because a clock had jumped")            \
     X(LATE_REPLY, "replies", "late, because a job of their key made progress")                     \
     X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \
     X(NO_QUORUM, "failed requests", "no quorum was known to be healthy")                           \
@@ -19,8 +22,8 @@
     X(NO_PRIMARY, "failed requests",                                                               \
       "only fallbacks were up, and they lacked the key or its pages")                              \
     X(STALLED_PULL, "failed requests", "a pull of their key had lost a message")                   \
-    X(LOST_MESSAGE, "failed requests", "a message was lost meanwhile")                             \
-    X(RING_CHANGE, "failed requests", "the key's replicas were changing")                          \
+    X(LOST_MESSAGE, "failed requests", "a message about their key was lost meanwhile")             \
+    X(RING_CHANGE, "failed requests", "a ring change needed an owner that could not serve")        \
     X(OLDER_RING, "failed requests", "a fallback had a newer ring than the coordinator")           \
     X(AT_LIMIT, "failed requests", "a queue was full, or the key had too many siblings")           \
     X(FUTURE_HINT, "stalled handoffs", "the data has arrived, but its hint is from a clock ahead") \

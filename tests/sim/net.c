@@ -72,7 +72,7 @@ static void note_lost_answer(struct sim *s, const struct msg *m)
 
 static void lose(struct sim *s, struct flight *f)
 {
-    s->net.lost_at = s->now;
+    oracle_message_lost(s, &s->node[f->to_node].worker[f->to_worker], &f->m);
     if (f->m.kind == MSG_FETCH_PAGES && f->m.u.FETCH_PAGES.request != 0)
         note_stalled_pull(s, f->m.u.FETCH_PAGES.position);
     note_lost_answer(s, &f->m);
@@ -212,6 +212,7 @@ int net_send(struct worker *from, unsigned node, unsigned worker, const struct m
     }
     if (node_is_remote(s, from->node, node))
         dc_check_crossing(s, from->node, node, m);
+    oracle_message_sent(s, from, m);
     if (m->kind == MSG_READ)
         oracle_read_sent(s, from, m->u.READ.request);
     struct slice *slices[MESSAGE_SLICES];

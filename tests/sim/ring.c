@@ -83,6 +83,12 @@ static int compare(const struct doc *d, const struct ring_view *v)
     return memcmp(d->proposer.b, v->proposer.b, NODE_ID_BYTES);
 }
 
+static void note_owners(struct sim *s, unsigned n, unsigned p, const struct ring_walk *list)
+{
+    for (unsigned i = 0; i < list->count && i < list->primaries; i++)
+        s->owned_at[p][node_at(s, n, list->member[i])] = s->now;
+}
+
 static void publish(struct sim *s, unsigned n)
 {
     struct node *node = &s->node[n];
@@ -90,9 +96,12 @@ static void publish(struct sim *s, unsigned n)
 
     memcpy(before, node->index.walk, sizeof before);
     node->view.version++;
-    for (unsigned p = 0; p < 1u << s->q_bits; p++)
+    for (unsigned p = 0; p < 1u << s->q_bits; p++) {
+        note_owners(s, n, p, &node->index.walk[p]);
+        note_owners(s, n, p, &node->index.other[p]);
         if (node->index.other[p].count > 0)
             s->moved_at[p] = s->now;
+    }
     ring_index_build(&node->view, node->view.n, &node->index);
     for (unsigned p = 0; p < 1u << s->q_bits; p++)
         if (memcmp(before[p].member, node->index.walk[p].member, sizeof before[p].member) != 0)

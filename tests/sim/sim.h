@@ -39,6 +39,7 @@
 #include "core/planted.h"
 #include "core/proto/msg.h"
 #include "tests/raft/streams.h"
+#include "tests/sim/check/dropped.h"
 
 #include <stdio.h>
 
@@ -292,6 +293,7 @@ struct node {
     struct repairer *repairer;
     int64_t wall_offset_ms;
     bool clock_jumped;           /* that has changed */
+    bool clock_was_off;          /* by more than a second */
     uint64_t doubt_us, doubt_ms; /* when a clock was last found to be wrong; by the wall clock */
 };
 
@@ -350,7 +352,7 @@ struct net {
     uint64_t separated_at;                        /* when the sites last changed */
     uint64_t round_trip_us[SIM_NODES][SIM_NODES]; /* as the links have measured it */
     unsigned loss, duplicate, reorder; /* per 1000 messages; only where links lose at all */
-    uint64_t lost_at;                  /* when a message was last lost */
+    uint64_t lost_at[SIM_KEYS];        /* when a message about that key was last lost */
     uint64_t pages_lost_at[SIM_KEYS];  /* likewise, of a pull of that key */
     uint64_t messages, repairs, forwarded_reads;
     uint64_t forwarded[SIM_NODES]; /* writes, by whom they were sent to */
@@ -476,14 +478,8 @@ struct request {
 };
 
 uint32_t oracle_write(struct sim *s, const struct write *w);
-/* A write that no primary has heard of before its horizon could pass it: whoever was cut off with it for
- * longer than hints are kept cannot be told from one who has missed its deletion, and what it has
- * counts as deleted. That is what horizons cost; true if it may have happened to this event. */
-bool oracle_stranded(struct sim *s, unsigned key, unsigned event);
-/* A watermark drops the siblings of `o` that are not in `rest`, which may be NULL. */
-void oracle_note_dropped(const struct object *o, const struct object *rest);
-/* Has a watermark dropped the event, or was each node that held it force-removed? */
-bool oracle_may_be_lost(const struct sim *s, unsigned key, unsigned event);
+/* Does only a fallback have the write, in a run without anti-entropy? */
+bool oracle_is_kept(struct sim *s, unsigned key, uint32_t write);
 /* Does one object cover all siblings of another? */
 bool oracle_covers(struct sim *s, unsigned key, const struct blob *of, const struct blob *by);
 /* The bytes of a write's value; valid until the next call. */
@@ -520,6 +516,8 @@ void oracle_tail_lost(struct sim *s, const struct worker *w);
 void oracle_copy_lost(struct sim *s, unsigned node, unsigned key);
 /* The node's disk is now empty, or an old copy. */
 void oracle_disk_replaced(struct sim *s, unsigned node);
+void oracle_message_sent(struct sim *s, const struct worker *from, const struct msg *m);
+void oracle_message_lost(struct sim *s, const struct worker *to, const struct msg *m);
 /* A replica's answer reaches a reading coordinator, which then has to repair what is stale. */
 void oracle_read_sent(struct sim *s, const struct worker *from, uint64_t request);
 void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
@@ -791,12 +789,13 @@ struct sim {
     uint32_t amnesiacs;                /* bit per node: may lose its disk */
     struct ring_sim *ring;             /* NULL: the ring does not change */
     uint64_t moved_at[SIM_PARTITIONS]; /* when a node last changed its lists of the partition */
-    struct dcs *dcs;                   /* NULL: there is one data centre */
-    bool aimed;                        /* nothing breaks but what a change of the ring depends on */
-    bool rivals;                       /* changes are made without regard to others under way */
-    unsigned spares;                   /* nodes that are in no ring at first */
-    unsigned reference;                /* a node whose ring is everybody's in the end */
-    uint32_t removed;                  /* bit per node: taken out by force, never to come back */
+    uint64_t owned_at[SIM_PARTITIONS][SIM_NODES]; /* when a list that had this primary last ended */
+    struct dcs *dcs;                              /* NULL: there is one data centre */
+    bool aimed;         /* nothing breaks but what a change of the ring depends on */
+    bool rivals;        /* changes are made without regard to others under way */
+    unsigned spares;    /* nodes that are in no ring at first */
+    unsigned reference; /* a node whose ring is everybody's in the end */
+    uint32_t removed;   /* bit per node: taken out by force, never to come back */
     bool chaos, clients_stopped;
     uint8_t protocol; /* that all nodes speak */
     bool commands;    /* the run of commands.h */

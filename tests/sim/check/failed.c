@@ -112,6 +112,34 @@ static bool has_met_ring_change(const struct sim *s, const struct request *r)
     return s->moved_at[p] >= r->accepted_at;
 }
 
+static uint32_t owners_in(const struct sim *s, unsigned node, const struct ring_walk *list)
+{
+    uint32_t owners = 0;
+
+    for (unsigned i = 0; i < list->count && i < list->primaries; i++)
+        owners |= 1u << node_at(s, node, list->member[i]);
+    return owners;
+}
+
+/* Is an old or a new owner of the key unable to serve the request? Nodes may differ in who the owners are. */
+static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t well)
+{
+    unsigned p = s->key[r->key].partition;
+    uint32_t owners = 0;
+
+    for (unsigned n = 0; n < s->nodes; n++) {
+        if (s->owned_at[p][n] >= r->accepted_at)
+            owners |= 1u << n;
+        if (well >> n & 1)
+            owners |= owners_in(s, n, &s->node[n].index.walk[p]) |
+                      owners_in(s, n, &s->node[n].index.other[p]);
+    }
+    for (unsigned n = 0; n < s->nodes; n++)
+        if (owners >> n & 1 && !(well >> n & 1 && answers(s, n, r) && is_asked(s, n, r, true)))
+            return true;
+    return false;
+}
+
 /* A fallback without the key refuses a coordinator with an older ring, in which it may be an owner (docs/consistency.md). */
 static bool has_newer_fallback(const struct sim *s, const struct request *r, uint32_t well)
 {
@@ -141,9 +169,9 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         need = r->dw;
     if (reads_first(s, r) && rule->r > need)
         need = rule->r;
-    if (r->accepted_at < MS(600)) /* the links are coming up */
-        return;
-    uint32_t well = well_connected(s, r->node, r->accepted_at - MS(500));
+    /* At first the links are coming up. */
+    uint32_t well =
+        r->accepted_at < MS(600) ? 0 : well_connected(s, r->node, r->accepted_at - MS(500));
 
     for (unsigned i = 0; i < walk->count; i++) {
         bool in = (well >> walk->member[i] & 1) != 0 && answers(s, walk->member[i], r) &&
@@ -158,9 +186,9 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
     if (!excuse_if(EXCUSE_NO_QUORUM, !had_quorum) &&
         !excuse_if(EXCUSE_NO_PRIMARY, primaries == 0 && needs_primary(s, r, reply->status, well)) &&
         !excuse_if(EXCUSE_AT_LIMIT, reply->status == -ERR_BUSY || reply->status == -ERR_SIBLINGS) &&
-        !excuse_if(EXCUSE_LOST_MESSAGE, s->net.lost_at >= r->accepted_at) &&
+        !excuse_if(EXCUSE_LOST_MESSAGE, s->net.lost_at[r->key] >= r->accepted_at) &&
         !excuse_if(EXCUSE_STALLED_PULL, has_met_stalled_pull(s, r)) &&
-        !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r)) &&
+        !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r) && lacks_owner(s, r, well)) &&
         !excuse_if(EXCUSE_OLDER_RING, has_newer_fallback(s, r, well)) &&
         !excuse_if(EXCUSE_LOST_PAGE, damaged > 0 && damaged == primaries))
         sim_fail(s,

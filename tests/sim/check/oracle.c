@@ -246,38 +246,6 @@ static void siblings_of(struct sim *s, unsigned k, const struct object *o, const
     }
 }
 
-/* A stored join has the time of its siblings, so it counts as deleted if all of them do. */
-// NOLINTNEXTLINE(misc-no-recursion): the siblings are earlier events
-static bool joins_only_dead(struct sim *s, unsigned k, unsigned e)
-{
-    const struct key *key = &s->key[k];
-    const struct write *w = &s->write[key->event[e].write];
-
-    if (!w->internal || w->has_context)
-        return false;
-    for (unsigned i = 0; i < e; i++)
-        if (bits_has(&key->event[e].direct, i) && !bits_has(&key->buried, i) &&
-            !bits_has(&key->stranded, i) && !oracle_stranded(s, k, i))
-            return false;
-    return true;
-}
-
-// NOLINTNEXTLINE(misc-no-recursion): as above
-bool oracle_stranded(struct sim *s, unsigned k, unsigned e)
-{
-    struct key *key = &s->key[k];
-    const struct write_event *event = &key->event[e];
-    /* Clocks differ by up to two seconds. */
-    uint64_t patience_us = 1000 * s->conf.late_after_ms - SEC(2);
-    bool heard = event->primary_us != 0 && (s->dcs == NULL || !dc_has_lost(s, event));
-    uint64_t heard_us = heard ? event->primary_us : s->now;
-
-    if (!s->repair || (heard_us < event->at_us + patience_us && !joins_only_dead(s, k, e)))
-        return false;
-    bits_add(&key->stranded, e);
-    return true;
-}
-
 /* What must hold for every object, anywhere, at any time. Only what a sibling's own context covered is
  * judged here: contexts leave out old dots (see object_put()), which the writes between supersede
  * when those arrive. */
@@ -310,7 +278,7 @@ static void check_object(struct sim *s, unsigned k, const struct object *o,
                      key->name, write);
         if (!bits_has(siblings, e) && covered && (s->write[write].acked || key->event[e].orphan) &&
             !bits_has(&key->past, e) && !bits_has(&key->buried, e) &&
-            events_of(&s->write[write]) == 1 && !oracle_stranded(s, k, e))
+            events_of(&s->write[write]) == 1 && !oracle_may_lack(s, k, e))
             sim_fail(s,
                      "%s: an object claims to have seen write %u, which nothing supersedes, and "
                      "does not have it",
@@ -367,6 +335,20 @@ static void add_overwritten(const struct key *key, struct slice object, struct b
     bits_join(seen, &overwritten);
 }
 
+/* Complete what a reader has seen with the writes that a watermark may have dropped, and count those that were due. */
+static void add_stranded(const struct sim *s, const struct key *key, const struct bits *due,
+                         struct bits *seen)
+{
+    account_for(s, key, seen);
+    struct bits present = *seen;
+
+    bits_join(seen, &key->stranded);
+    account_for(s, key, seen);
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (bits_has(due, e) && !bits_has(&present, e) && bits_has(seen, e))
+            excuse_if(EXCUSE_LATE_COPY, true);
+}
+
 int oracle_missed(struct sim *s, unsigned k, const struct bits *due, struct slice object)
 {
     const struct key *key = &s->key[k];
@@ -375,10 +357,9 @@ int oracle_missed(struct sim *s, unsigned k, const struct bits *due, struct slic
     oracle_seen(s, k, object, &seen, &siblings, &covered);
     add_overwritten(key, object, &seen);
     bits_join(&seen, &key->buried);
-    bits_join(&seen, &key->stranded);
-    account_for(s, key, &seen);
+    add_stranded(s, key, due, &seen);
     for (unsigned e = 0; e < key->event_count; e++)
-        if (bits_has(due, e) && !bits_has(&seen, e) && !oracle_stranded(s, k, e))
+        if (bits_has(due, e) && !bits_has(&seen, e) && !oracle_may_lack(s, k, e))
             return (int)e;
     return -1;
 }
@@ -662,7 +643,7 @@ static bool overlaps(const struct bits *a, const struct bits *b)
 void oracle_read_replied(struct sim *s, struct request *r, const struct coord_reply *reply)
 {
     struct key *key = &s->key[r->key];
-    struct bits seen, siblings, covered;
+    struct bits seen, siblings, covered, due = {{0}};
 
     if (reply->status != 0)
         return;
@@ -670,8 +651,9 @@ void oracle_read_replied(struct sim *s, struct request *r, const struct coord_re
     if (!key->strict || r->r != 0 || s->dcs != NULL)
         return;
     bits_join(&seen, &key->buried);
-    bits_join(&seen, &key->stranded);
-    account_for(s, key, &seen);
+    for (uint32_t i = 0; i < r->acked_before; i++)
+        bits_join(&due, &s->write[key->acked[i]].events);
+    add_stranded(s, key, &due, &seen);
     for (uint32_t i = 0; i < r->acked_before; i++)
         if (!overlaps(&s->write[key->acked[i]].events, &seen))
             sim_fail(s, "%s: a strict read does not see write %u, acknowledged before it began",
@@ -807,7 +789,7 @@ static void check_beside(struct sim *s, const struct key *key, struct slice obje
 
 /* A fallback has given the write to a primary, from which a power cut took it before it was synced. The fallback's copy
  * stays, and comes back with anti-entropy, which does not run with --early. */
-static bool is_kept(struct sim *s, unsigned k, uint32_t write)
+bool oracle_is_kept(struct sim *s, unsigned k, uint32_t write)
 {
     bool kept = false;
 
@@ -866,8 +848,9 @@ static void check_key(struct sim *s, unsigned k)
             excuse_if(s->dcs != NULL && dc_was_removed(s) ? EXCUSE_REMOVED_WRITE
                                                           : EXCUSE_LATE_WRITE,
                       !overlaps(&w->events, &present) && overlaps(&w->events, &excused));
-        if (excuse_if(EXCUSE_FALLBACK_WRITE,
-                      !overlaps(&w->events, &seen) && is_kept(s, k, key->acked[i])))
+        bool kept = !overlaps(&w->events, &seen) && oracle_is_kept(s, k, key->acked[i]);
+
+        if (s->mergeable ? kept : excuse_if(EXCUSE_FALLBACK_WRITE, kept))
             continue;
         if (!overlaps(&w->events, &seen) && s->options.log)
             list_events(s, key, &siblings, &seen);

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/excuse.h"
 #include "tests/sim/message_names.h"
 
 static struct object opened;
@@ -106,12 +107,13 @@ static void check_read(struct sim *s, const struct request *r, struct slice obje
         sim_fail(s, "%s: %s at node %u (request %u) misses write %u", key->name,
                  r->context.len > 0 ? "a read with AFTER" : "a strict read", r->node, r->token,
                  key->event[missed].write);
-    if (!key->strict || s->mergeable || s->wrong_clocks || dc_is_gone(dc_of(s, r->node)->state))
+    if (!key->strict || s->mergeable || dc_is_gone(dc_of(s, r->node)->state))
         return;
     oracle_seen(s, r->key, object, &seen, &siblings, &covered);
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&siblings, e) && bits_has(&r->buried, e) &&
-            s->write[key->event[e].write].kind != WRITE_DELETE)
+            s->write[key->event[e].write].kind != WRITE_DELETE &&
+            !excuse_if(EXCUSE_WRONG_CLOCK, s->clock_jumped_far && !key->purged_early))
             sim_fail(s, "%s: node %u shows write %u, which was deleted and purged", key->name,
                      r->node, key->event[e].write);
 }
@@ -122,7 +124,7 @@ static void check_update(struct sim *s, const struct request *r, const struct wr
 
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&r->due, e) && !bits_has(&update->past, e) && !bits_has(&key->buried, e) &&
-            !oracle_stranded(s, r->key, e))
+            !oracle_may_lack(s, r->key, e))
             sim_fail(s, "%s: write %u updates a value without write %u", key->name, r->write,
                      key->event[e].write);
 }
@@ -251,7 +253,7 @@ void dc_check_shipped(struct sim *s, unsigned node, unsigned dc, unsigned k)
 
         if (copies >= needed && key->strict)
             bits_add(&s->dcs->dc[dc].settled[k], e);
-        if (copies < needed && !is_entrusted(s, node, k, event->dot) && !oracle_stranded(s, k, e))
+        if (copies < needed && !is_entrusted(s, node, k, event->dot) && !oracle_may_lack(s, k, e))
             sim_fail(s,
                      "%s: node %u removes its hint, and data centre %u has %u copies of write %u",
                      key->name, node, dc, copies, event->write);
@@ -273,7 +275,7 @@ void check_arrived(struct sim *s, unsigned node, unsigned dc, uint64_t watermark
                 bits_has(&key->stranded, e) || !w->acked || node_is_remote(s, node, event->node) ||
                 WALL_START_MS + event->at_us / 1000 >= watermark_ms || only_event(key, w) < 0)
                 continue;
-            if (count_copies(s, dc, k, event->dot) == 0 && !oracle_stranded(s, k, e))
+            if (count_copies(s, dc, k, event->dot) == 0 && !oracle_may_lack(s, k, e))
                 sim_fail(s,
                          "%s: node %u reports that data centre %u has write %u of node %u, which "
                          "it lacks",
@@ -322,7 +324,7 @@ static void check_passed_writes(struct sim *s, unsigned node, unsigned k, uint64
         if (ms > before_ms && ms <= horizon_ms && s->write[event->write].acked &&
             only_event(key, &s->write[event->write]) >= 0 && !bits_has(&key->buried, e) &&
             !bits_has(&key->past, e) && !bits_has(&key->stranded, e) &&
-            !oracle_node_covers(s, node, k, event->dot) && !oracle_stranded(s, k, e))
+            !oracle_node_covers(s, node, k, event->dot) && !oracle_may_lack(s, k, e))
             sim_fail(s, "%s: the watermark of node %u passes write %u, which it lacks", key->name,
                      node, event->write);
     }
@@ -337,7 +339,8 @@ void dc_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t befor
     uint64_t since_us = synced_ms > WALL_START_MS ? MS(synced_ms - WALL_START_MS) : 0;
 
     sim_trace(s, "watermark", node, p, horizon_ms);
-    if (s->wrong_clocks) /* the checks below convert wall times to true ones */
+    /* The checks below convert wall times to true ones. */
+    if (excuse_if(EXCUSE_WATERMARK_CLOCK, s->clock_jumped_far))
         return;
     for (uint8_t i = 0; i < n->index.walk[p].primaries; i++)
         check_replica(s, node, p, node_at(s, node, n->index.walk[p].member[i]), since_us);
@@ -368,7 +371,7 @@ static void check_drained(struct sim *s, unsigned node, unsigned k)
         for (unsigned dc = 0; dc < s->dcs->count; dc++)
             if (dc != s->node[node].site)
                 copies += count_copies(s, dc, k, key->event[e].dot);
-        if (copies == 0 && !oracle_stranded(s, k, e))
+        if (copies == 0 && !oracle_may_lack(s, k, e))
             sim_fail(s, "%s: the data centre of node %u leaves with write %u", key->name, node,
                      key->event[e].write);
     }

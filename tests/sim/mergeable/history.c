@@ -118,12 +118,14 @@ static struct model model_of(struct sim *s, unsigned k, const struct sibling *x,
 static void expire(struct sim *s, unsigned k, struct history *h)
 {
     const struct model_adds *adds = &key_of(s, k)->adds;
-    bool sane = h->model.expiry_ms != 0;
+    bool clock_was_off = false;
 
     for (unsigned n = 0; n < s->nodes; n++)
-        sane &= !s->node[n].clock_jumped;
-    for (unsigned i = 0; sane && i < adds->count; i++)
-        if (model_is_live(&h->model, i) && adds->add[i].write.now_ms > h->model.expiry_ms + SKEW_MS)
+        clock_was_off |= s->node[n].clock_was_off;
+    for (unsigned i = 0; h->model.expiry_ms != 0 && i < adds->count; i++)
+        if (model_is_live(&h->model, i) &&
+            adds->add[i].write.now_ms > h->model.expiry_ms + SKEW_MS &&
+            !excuse_if(EXCUSE_EARLY_EXPIRY, clock_was_off))
             sim_fail(s, "%s: an expiry removes write %u, which came after it", s->key[k].name,
                      s->key[k].event[adds->add[i].event].write);
     model_clear(&h->model, adds);
@@ -146,21 +148,33 @@ static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct h
 /* The adds about which the siblings of one object disagree. */
 struct dispute {
     struct bits live;     /* in some sibling */
+    struct bits late;     /* live in a sibling that has a write from behind the horizon */
     struct bits recorded; /* some sibling must have a record of their removal */
 };
 
-static void add_to_dispute(struct dispute *d, const struct history *sibling)
+static bool has_late_write(struct sim *s, unsigned k, const struct history *h)
+{
+    const struct key *key = &s->key[k];
+
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (bits_has(&h->events, e) && (bits_has(&key->buried, e) || oracle_is_late(s, k, e)))
+            return true;
+    return false;
+}
+
+static void add_to_dispute(struct dispute *d, const struct history *sibling, bool late)
 {
     const struct model *m = &sibling->model;
 
     for (unsigned i = 0; i < SIM_WORDS; i++) {
         d->live.w[i] |= m->seen.w[i] & ~m->removed.w[i];
+        d->late.w[i] |= late ? m->seen.w[i] & ~m->removed.w[i] : 0;
         d->recorded.w[i] |= m->removed.w[i] & ~sibling->pruned.w[i];
     }
 }
 
-/* The documented limits concern single adds. One may come back if no sibling has a record of its removal. One from behind the
- * horizon may be lost. The history follows the product in these adds alone, so every value is still compared. */
+/* The documented limits concern single adds. A late write may bring one back if no sibling has a record of its removal. One from
+ * behind the horizon may be lost. The history follows the product in these adds alone, so every value is still compared. */
 static void settle_dispute(struct sim *s, unsigned k, struct slice object, uint64_t now_ms,
                            const struct dispute *d, struct history *h)
 {
@@ -177,7 +191,7 @@ static void settle_dispute(struct sim *s, unsigned k, struct slice object, uint6
             (model_is_live(&h->model, i)
                  ? bits_has(&s->key[k].buried, e) ||
                        (bits_has(&s->key[k].stranded, e) && may_be_dropped(s, k, e, h))
-                 : bits_has(&h->pruned, i))) {
+                 : bits_has(&h->pruned, i) && bits_has(&d->late, i))) {
             bits_add(&open, i);
             any = true;
         }
@@ -232,7 +246,7 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
                    s->key[k].name, s->key[k].event[event_of(s, k, x->dot)].write,
                    (unsigned long long)hlc_ms(x->time), model_type(&m, adds),
                    (unsigned long long)hlc_ms(m.created), (unsigned long long)m.expiry_ms);
-        add_to_dispute(&dispute, own);
+        add_to_dispute(&dispute, own, count > 1 && has_late_write(s, k, own));
         live |= exists && !model_has_expired(&m, now_ms);
         /* The key had expired before this writer created it anew, or before it wrote without knowing. */
         if (exists && (model_has_expired(&h->model, hlc_ms(m.created)) ||
@@ -461,13 +475,14 @@ void history_check_release(const struct worker *worker, const struct position *p
     sim_trace(s, "release", worker->node, k, 0);
     pages_note_release(s, k);
     load(s, k, held(s, worker->node, k), now_ms, &own);
-    for (unsigned i = 0; i < walk->primaries && !s->clock_jumped_far; i++) {
+    for (unsigned i = 0; i < walk->primaries; i++) {
         unsigned n = node_at(s, worker->node, walk->member[i]);
 
         load(s, k, held(s, n, k), now_ms, &other);
         if (other.model.expiry_time > own.model.expiry_time &&
             hlc_ms(other.model.expiry_time) < own.model.expiry_ms &&
-            model_type(&other.model, &key_of(s, k)->adds) != MERGEABLE_NONE)
+            model_type(&other.model, &key_of(s, k)->adds) != MERGEABLE_NONE &&
+            !excuse_if(EXCUSE_EARLY_EXPIRY, s->clock_jumped_far))
             sim_fail(s, "%s: node %u drops the members, and node %u has extended their expiry",
                      s->key[k].name, worker->node, n);
     }
@@ -668,7 +683,7 @@ static void check_final(struct sim *s, unsigned k)
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&key->buried, e))
             bits_join(&buried, &key->event[e].restores);
-    for (unsigned e = 0; e < key->event_count && !s->options.early; e++) {
+    for (unsigned e = 0; e < key->event_count; e++) {
         bool lost = !bits_has(&h.events, e) && !bits_has(&buried, e);
         bool explained = lost && oracle_may_be_lost(s, k, e);
 
@@ -676,6 +691,7 @@ static void check_final(struct sim *s, unsigned k)
             printf("           %s: lacks write %u, made by node %u at %.6f\n", key->name,
                    key->event[e].write, key->event[e].node, (double)key->event[e].at_us / 1e6);
         if (s->write[key->event[e].write].acked &&
+            !excuse_if(EXCUSE_FALLBACK_WRITE, lost && oracle_is_kept(s, k, key->event[e].write)) &&
             !(s->dcs != NULL &&
               excuse_if(EXCUSE_REMOVED_WRITE, explained && dc_has_lost(s, &key->event[e]))) &&
             !excuse_if(EXCUSE_LATE_WRITE, explained && may_be_dropped(s, k, e, &h)) && lost)
