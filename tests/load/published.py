@@ -140,12 +140,12 @@ PAGES: dict[str, dict[str, Table | str]] = {
     "README.md": {
         "summary": [
             ["load", "data", "compared with", "times its rate"],
-            *(summary(f"Database 0, one node: `{test}`", "Valkey", figure("one-node", f"{test} x1, times Valkey"))
-              for test in ("SET", "GET")),
+            *(summary(f"Database 0, one node: `{test}`{', pipelined' if depth > 1 else ''}", "Valkey",
+                      figure("one-node", f"{test} x{depth}, times Valkey")) for test, depth in LOADS),
             *(summary(f"Database 0, three nodes: `{test}`{', pipelined' if depth > 1 else ''}", "Valkey, two replicas",
                       figure("three-nodes", f"{test} x{depth}, times replicated Valkey")) for test, depth in LOADS),
             summary("Database 1, one node: the mean of ten commands, pipelined", "Valkey", MEAN_OF_COMMANDS),
-            summary("Database 1, one node: `RPOP`, pipelined", "Valkey", figure("commands", "RPOP", "ratio")),
+            summary("Database 1, one node: `ZADD`, pipelined", "Valkey", figure("commands", "ZADD", "ratio")),
             summary("Database 1, three nodes: `SET`", "etcd", figure("etcd", "SET, times etcd")),
             *(summary(f"Database 1, one node: {row} from a simulated disk, a tenth cached", "Kvrocks",
                       figure("cold", row, "ratio", system="db1")) for row in ("reads", "overwrites"))],
