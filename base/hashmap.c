@@ -104,3 +104,12 @@ void hashmap_free(struct hashmap *map)
     free(map->buckets);
     *map = (struct hashmap){0};
 }
+
+void hashmap_free_entries(struct hashmap *map)
+{
+    for (struct hashmap_node *node = hashmap_next(map, NULL), *next; node != NULL; node = next) {
+        next = hashmap_next(map, node);
+        free(node);
+    }
+    hashmap_free(map);
+}

@@ -58,4 +58,7 @@ void *hashmap_next(const struct hashmap *map, const struct hashmap_node *node);
 /* Frees the buckets, but no entry. The table is empty afterwards. */
 void hashmap_free(struct hashmap *map);
 
+/* The same, after it has passed each entry to free(). */
+void hashmap_free_entries(struct hashmap *map);
+
 #endif

@@ -57,13 +57,7 @@ bool strict_reads_was_fetched(const uint8_t *page)
 
 void strict_reads_evict(void)
 {
-    for (struct hashmap_node *next = hashmap_next(&fetched_pages, NULL); next != NULL;) {
-        struct hashmap_node *node = next;
-
-        next = hashmap_next(&fetched_pages, node);
-        free(node);
-    }
-    hashmap_free(&fetched_pages);
+    hashmap_free_entries(&fetched_pages);
 }
 
 void strict_reads_report(void)

@@ -53,19 +53,10 @@ void *offline_find_or_add(struct hashmap *map, uint64_t number, size_t size)
     return node;
 }
 
-void offline_free_entries(struct hashmap *map)
-{
-    for (struct hashmap_node *node = hashmap_next(map, NULL), *next; node != NULL; node = next) {
-        next = hashmap_next(map, node);
-        free(node);
-    }
-    hashmap_free(map);
-}
-
 void offline_damage_free(struct offline_damage *d)
 {
-    offline_free_entries(&d->dropped);
-    offline_free_entries(&d->incomplete);
+    hashmap_free_entries(&d->dropped);
+    hashmap_free_entries(&d->incomplete);
     *d = (struct offline_damage){0};
 }
 

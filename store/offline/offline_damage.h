@@ -43,9 +43,6 @@ void offline_damage_free(struct offline_damage *d);
 /* For a table whose hashes are its keys. A new entry is all zero. NULL without memory. */
 void *offline_find_or_add(struct hashmap *map, uint64_t number, size_t size);
 
-/* Free a table and its entries. */
-void offline_free_entries(struct hashmap *map);
-
 /* Verify what a node needs in a file besides its rows: trees, indexes and filters. It blocks, and uses LMDB, so call it only
  * if lmdb_salvage.h finds no damage. 0, -ERR_CORRUPT, or an error of the system. */
 int offline_damage_check_file(const char *folder);

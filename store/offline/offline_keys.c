@@ -420,7 +420,7 @@ int offline_keys_select(struct offline_rows *rows, struct group_id group, uint64
     if (err == 0 && !s.has_state && (buf_len(&rows->gaps) > 0 || s.shard != 0))
         err = -ERR_CORRUPT;
     err = err != 0 ? err : copy_whole_keys(&s, term);
-    offline_free_entries(&s.values);
-    offline_free_entries(&s.leases);
+    hashmap_free_entries(&s.values);
+    hashmap_free_entries(&s.leases);
     return err;
 }

@@ -108,7 +108,7 @@ void offline_rows_close(struct offline_rows *r)
     lmdb_salvage_close(r->file);
     lmdb_ruin_close(&r->ruin);
     disk_rows_free(r->logged);
-    offline_free_entries(&r->torn);
+    hashmap_free_entries(&r->torn);
     buf_free(&r->gaps);
     buf_free(&r->remains);
 }

@@ -443,7 +443,7 @@ int offline_vnodes_scan(struct offline_vnodes *v, uint32_t partition, offline_vn
         err = scan_objects(v, partition, name_page_owner, v);
         v->damage.has_unnamed |= v->damage.incomplete.count < v->page_owners.count;
     }
-    offline_free_entries(&v->page_owners);
+    hashmap_free_entries(&v->page_owners);
     return err;
 }
 

@@ -190,9 +190,5 @@ bool restore_members_finish(struct restore_members *m, struct job *job)
 
 void restore_members_free(struct restore_members *m)
 {
-    for (struct expiry *e = hashmap_next(&m->expiries, NULL), *next; e != NULL; e = next) {
-        next = hashmap_next(&m->expiries, &e->node);
-        free(e);
-    }
-    hashmap_free(&m->expiries);
+    hashmap_free_entries(&m->expiries);
 }

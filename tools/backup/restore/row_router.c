@@ -37,16 +37,7 @@ static struct generation *find(const struct row_router *r, uint32_t source, uint
 
 void row_router_free(struct row_router *r)
 {
-    struct generation *g = hashmap_next(&r->generations, NULL);
-
-    while (g != NULL) {
-        struct generation *next = hashmap_next(&r->generations, &g->node);
-
-        hashmap_remove(&r->generations, &g->node);
-        free(g);
-        g = next;
-    }
-    hashmap_free(&r->generations);
+    hashmap_free_entries(&r->generations);
     buf_free(&r->value);
 }
 

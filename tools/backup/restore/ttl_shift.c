@@ -22,11 +22,7 @@ static uint64_t shifted(const struct ttl_shift *s, uint64_t expiry_ms)
 
 void ttl_shift_free(struct ttl_shift *s)
 {
-    for (struct hash *h = hashmap_next(&s->hashes, NULL), *next; h != NULL; h = next) {
-        next = hashmap_next(&s->hashes, &h->node);
-        free(h);
-    }
-    hashmap_free(&s->hashes);
+    hashmap_free_entries(&s->hashes);
     buf_free(&s->value);
 }
 

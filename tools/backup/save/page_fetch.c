@@ -32,11 +32,7 @@ static const struct fetched *find(const struct page_fetch *f, const struct page_
 
 static void forget_pages(struct page_fetch *f)
 {
-    for (struct fetched *page = hashmap_next(&f->pages, NULL), *next; page != NULL; page = next) {
-        next = hashmap_next(&f->pages, &page->node);
-        free(page);
-    }
-    hashmap_free(&f->pages);
+    hashmap_free_entries(&f->pages);
     f->bytes = 0;
 }
 
