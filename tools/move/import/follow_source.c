@@ -451,11 +451,10 @@ static uint64_t hash_options(const struct follow *f, uint64_t seed)
 bool follow_source_find_all(struct follow *f)
 {
     struct copy *c = f->copy;
-    struct layout_address only = {0};
+    struct layout_address only =
+        layout_address_of(slice_str(c->source.conf.host), slice_str(c->source.conf.port));
     struct buf primaries = {0};
 
-    snprintf(only.host, sizeof only.host, "%s", c->source.conf.host);
-    snprintf(only.port, sizeof only.port, "%s", c->source.conf.port);
     f->is_cluster = c->source.cluster == ANSWER_YES;
     if (!f->is_cluster)
         copy_append(c, &primaries, &only, sizeof only);

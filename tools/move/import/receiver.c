@@ -460,8 +460,7 @@ struct receiver *receiver_start(const struct receiver_options *options)
                            .needs_snapshot = options->from.id[0] == 0};
     memcpy(r->next.spool.id, options->from.id, sizeof r->next.spool.id);
     r->status = r->next;
-    snprintf(r->address.host, sizeof r->address.host, "%s", options->conf.host);
-    snprintf(r->address.port, sizeof r->address.port, "%s", options->conf.port);
+    r->address = layout_address_of(slice_str(options->conf.host), slice_str(options->conf.port));
     /* Signals belong to the main thread. */
     sigfillset(&all);
     pthread_sigmask(SIG_SETMASK, &all, &before);

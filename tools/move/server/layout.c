@@ -16,6 +16,15 @@ static int out_of_memory(struct server *s)
     return server_fail(s, -ERR_NOMEM, "%s", err_text(-ERR_NOMEM));
 }
 
+struct layout_address layout_address_of(struct slice host, struct slice port)
+{
+    struct layout_address address = {0};
+
+    snprintf(address.host, sizeof address.host, "%.*s", (int)host.len, (const char *)host.data);
+    snprintf(address.port, sizeof address.port, "%.*s", (int)port.len, (const char *)port.data);
+    return address;
+}
+
 /* Slots. */
 
 static int find_primary(struct server *s, struct slice host, uint16_t port, struct buf *primaries,

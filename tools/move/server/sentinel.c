@@ -13,15 +13,6 @@
 #define SWITCH_US  30000000
 #define POLL_US    100000
 
-static struct layout_address address_of(struct slice host, struct slice port)
-{
-    struct layout_address address = {0};
-
-    snprintf(address.host, sizeof address.host, "%.*s", (int)host.len, (const char *)host.data);
-    snprintf(address.port, sizeof address.port, "%.*s", (int)port.len, (const char *)port.data);
-    return address;
-}
-
 static bool is_same(const struct layout_address *a, const struct layout_address *b)
 {
     return memcmp(a, b, sizeof *a) == 0;
@@ -56,7 +47,7 @@ static void learn_others(struct sentinel *s, struct pipeline *p)
         return;
     for (const struct reply *at = reply + 1; at < reply_next(reply); at = reply_next(at)) {
         const struct layout_address address =
-            address_of(reply_field(at, "ip")->text, reply_field(at, "port")->text);
+            layout_address_of(reply_field(at, "ip")->text, reply_field(at, "port")->text);
         size_t i = 0;
 
         while (i < s->count && !is_same(&s->nodes[i], &address))
@@ -73,7 +64,8 @@ static bool read_master(const struct reply *reply, int64_t *epoch, struct layout
     struct slice flags = reply_field(reply, "flags")->text;
 
     if (flags.len > 0 && memmem(flags.data, flags.len, flag, strlen(flag)) != NULL)
-        *replaced = address_of(reply_field(reply, "ip")->text, reply_field(reply, "port")->text);
+        *replaced =
+            layout_address_of(reply_field(reply, "ip")->text, reply_field(reply, "port")->text);
     return number_parse_int64(reply_field(reply, "config-epoch")->text, epoch);
 }
 
@@ -91,7 +83,7 @@ static bool ask(struct sentinel *s, size_t index, struct layout_address *primary
         reply->type == REPLY_ARRAY && reply->number == 2;
 
     if (answered) {
-        *primary = address_of(reply_at(reply, 0)->text, reply_at(reply, 1)->text);
+        *primary = layout_address_of(reply_at(reply, 0)->text, reply_at(reply, 1)->text);
         s->is_switching |= is_same(primary, &replaced);
         learn_others(s, &p);
     }
@@ -156,7 +148,7 @@ int sentinel_open(struct sentinel *s, const struct resp_client_conf *conf, const
 
     *s = (struct sentinel){.conf = *conf, .epoch = -1};
     s->conf.timeout_ms = TIMEOUT_MS;
-    s->nodes[0] = address_of(slice_str(conf->host), slice_str(conf->port));
+    s->nodes[0] = layout_address_of(slice_str(conf->host), slice_str(conf->port));
     snprintf(s->name, sizeof s->name, "%s", name != NULL ? name : "");
     bool is_sentinel = connect_to(s, 0, &p);
     bool has_name = is_sentinel && (name != NULL || take_only_name(s, &p));

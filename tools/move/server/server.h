@@ -27,6 +27,9 @@ struct layout_address {
     char host[256], port[8];
 };
 
+/* The unused bytes are 0, so memcmp() can compare two addresses. */
+struct layout_address layout_address_of(struct slice host, struct slice port);
+
 /* Nodes of one Clockwise cluster, which are tried in turn. */
 struct server_nodes {
     unsigned count, current;

@@ -93,20 +93,11 @@ static void ask_up_to_primary(struct upstream *u, const struct resp_client_conf 
         links++;
 }
 
-static struct layout_address address_of(const struct resp_client_conf *conf)
-{
-    struct layout_address address;
-
-    snprintf(address.host, sizeof address.host, "%s", conf->host);
-    snprintf(address.port, sizeof address.port, "%s", conf->port);
-    return address;
-}
-
 bool upstream_read_history(const struct resp_client_conf *conf, struct slice info,
                            struct psync_history *history)
 {
     struct slice id = psync_info_field(info, "\nmaster_replid:");
-    struct layout_address address = address_of(conf);
+    struct layout_address address = layout_address_of(slice_str(conf->host), slice_str(conf->port));
     struct upstream u = {0};
 
     memcpy(u.id, id.data, min_u64(id.len, POSITION_ID_BYTES));
@@ -119,7 +110,7 @@ bool upstream_read_history(const struct resp_client_conf *conf, struct slice inf
 bool upstream_is_current(struct upstream *u, const struct resp_client_conf *conf, struct slice info)
 {
     struct slice id = psync_info_field(info, "\nmaster_replid:");
-    struct layout_address address = address_of(conf);
+    struct layout_address address = layout_address_of(slice_str(conf->host), slice_str(conf->port));
     uint64_t offset;
 
     if (is_primary(info))
