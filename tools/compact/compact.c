@@ -39,10 +39,7 @@ struct status {
 
 static uint64_t field(const struct reply *map, const char *name)
 {
-    for (size_t i = 0; i + 1 < (size_t)map->number; i += 2)
-        if (slice_equal(reply_at(map, i)->text, slice_str(name)))
-            return (uint64_t)reply_at(map, i + 1)->number;
-    return 0;
+    return (uint64_t)reply_field(map, name)->number;
 }
 
 /* Returns an exit status, and has printed the reason for any but STATUS_OK. */
