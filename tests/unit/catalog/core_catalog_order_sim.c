@@ -70,6 +70,7 @@ static struct {
     struct rand rand;
     uint64_t now_ms;
     bool storm, forces, may_wipe;
+    bool forced_first_era;
     struct node nodes[NODES];
     uint16_t wanted[VOTERS];
     struct packet packets[PACKETS];
@@ -347,7 +348,7 @@ static void check_replica(const struct node *n)
         i--;
     if (i > 0) {
         require(world.states[i - 1].digest == digest ||
-                    (world.forces && catalog_order_era(stamp) > 1),
+                    (world.forces && (catalog_order_era(stamp) > 1 || world.forced_first_era)),
                 "two replicas with one stamp differ");
         return;
     }
@@ -579,6 +580,7 @@ static void disturb(void)
         wipe_behind(n);
     if (world.forces && below(300) == 0) {
         learn_ring(n);
+        world.forced_first_era |= stamp_of(n) == 0;
         catalog_paxos_force(n->paxos, catalog_order_era(stamp_of(n)) + 1, world.now_ms);
     }
 }
@@ -803,6 +805,14 @@ static void no_acknowledged_withdrawal_is_undone(void **state)
             fail_msg("seed %lu: %s", seed, world.violation);
 }
 
+/* In this seed a hub applies the change, restarts, merges other registers, and applies it again. */
+static void a_forced_first_era_converges(void **state)
+{
+    (void)state;
+    assert_null(run(2268));
+    assert_true(world.forced_first_era);
+}
+
 static void find_bug(int bug, const char *name, const char *checker)
 {
     uint64_t seed = 1;
@@ -829,6 +839,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(no_acknowledged_withdrawal_is_undone),
+        cmocka_unit_test(a_forced_first_era_converges),
         cmocka_unit_test(each_injected_bug_is_found),
     };
 
