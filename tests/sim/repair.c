@@ -523,7 +523,7 @@ static void compare_with(struct repairer *r, unsigned partition, const struct ri
     for (unsigned i = 0; i < walk->primaries && !s->repair_paused; i++) {
         unsigned peer = node_at(s, r->node, walk->member[i]);
 
-        if (has_nothing_to_give(r, partition, peer))
+        if (has_nothing_to_give(r, partition, peer) || (s->repair_skips_down && !s->node[peer].up))
             continue;
         if (peer != r->node && s->now >= r->next_us[partition][peer] &&
             s->node[r->node].view.members[walk->member[i]].state != MEMBER_FAULTY)

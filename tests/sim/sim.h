@@ -769,6 +769,7 @@ struct sim {
     bool handoff_always;
     bool repair;               /* anti-entropy runs */
     bool repair_paused;        /* no exchange begins */
+    bool repair_skips_down;    /* as if gossip had reported each crash */
     bool remote_repair_paused; /* none with another data centre */
     bool purges_paused;
     uint32_t pages_stalled; /* bit per node that has no room for new pages */

@@ -457,7 +457,7 @@ static void play_purged_and_created(struct sim *s)
     delete_and_purge(s);
     create_again(s);
     run_only(s, ALL_NODES & ~PLACE(FIRST));
-    node_gossip(s, node_of(s, FIRST), MEMBER_FAULTY); /* or exchanges with it take all slots */
+    node_gossip(s, node_of(s, FIRST), MEMBER_FAULTY); /* or the fallback waits to consult it */
     pass_time(s, LONG_US);
     if (object_at(s, FALLBACK) != NULL)
         sim_fail(s, "a fallback keeps a purged version");
@@ -592,6 +592,8 @@ static void set_up(struct sim *s, const struct scene *scene)
     s->block = 32;
     s->protocol = PROTOCOL_NEWEST;
     s->mergeable = s->repair = true;
+    /* No gossip reports the crashes of a scene, and exchanges with those nodes could take all slots for good. */
+    s->repair_skips_down = true;
     s->current_write = UINT64_MAX;
     s->repair_interval_us = SEC(3);
     s->surplus_us = SEC(4);
