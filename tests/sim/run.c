@@ -276,11 +276,19 @@ static void read_key(struct sim *s, unsigned k)
     }
 }
 
+/* A repair that a tiny delta cache has evicted takes another read (see oracle_merged()). */
 static void read_all(struct sim *s)
 {
-    for (unsigned k = 0; k < s->keys; k++)
-        read_key(s, k);
-    sim_run_until(s, s->now + SEC(2));
+    for (int round = 0; round < 3; round++) {
+        uint64_t evicted = s->net.evicted_repairs;
+
+        for (unsigned k = 0; k < s->keys; k++)
+            read_key(s, k);
+        sim_run_until(s, s->now + SEC(2));
+        if (s->net.evicted_repairs == evicted)
+            return;
+        excuse_if(EXCUSE_EVICTED_REPAIR, true);
+    }
 }
 
 /* A replica has lost a key and is slow to say so: a read does not wait for it, and repairs it all the

@@ -47,6 +47,7 @@ void oracle_merged(struct sim *s, const struct worker *to, unsigned from,
     if (m->status != -DELTA_LACKS_BASE ||
         delta_cache_last_sent(d, m->request, s->node[to->node].member_of[from]).len > 0)
         return;
+    s->net.evicted_repairs++;
     for (struct stale *x = s->stale; x != NULL; x = x->next)
         x->evicted |= x->reader == to->node && x->replica == from &&
                       m->request == delta_cache_key_id(d, slice_of(x->whole->bytes, x->whole->len));
