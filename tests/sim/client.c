@@ -172,8 +172,12 @@ static void check_punctual(struct sim *s, const struct request *r)
     bool late =
         node->thawed_at <= r->accepted_at && s->now > r->accepted_at + r->timeout_us + slack;
 
+    /* Progress renews the configured timeout, which may be longer than the request's own. */
+    uint64_t timeout_us =
+        max_u64(r->timeout_us, since_us > r->accepted_at ? MS(s->conf.timeout_ms) : 0);
+
     since_us = min_u64(since_us, r->accepted_at + MS(s->conf.timeout_ms));
-    if (excuse_if(EXCUSE_LATE_REPLY, late) && s->now > since_us + r->timeout_us + slack)
+    if (excuse_if(EXCUSE_LATE_REPLY, late) && s->now > since_us + timeout_us + slack)
         sim_fail(s, "request %u was answered %llu us after it came, its timeout is %llu us",
                  r->token, (unsigned long long)(s->now - r->accepted_at),
                  (unsigned long long)r->timeout_us);
