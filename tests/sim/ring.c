@@ -154,6 +154,9 @@ static void adopt(struct sim *s, unsigned n, const struct doc *d)
 {
     struct ring_view *v = view_of(s, n);
 
+    for (unsigned p = 0; p < partitions(s); p++)
+        if (s->node[n].index.other[p].count > 0 && d->epoch != v->epoch + 1)
+            s->overtaken_at[p] = s->now;
     v->epoch = d->epoch;
     v->proposer = d->proposer;
     for (unsigned m = 0; m < s->nodes; m++) {

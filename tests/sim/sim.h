@@ -787,9 +787,10 @@ struct sim {
     bool forgetful; /* a crash or a damaged disk may have cost hints that were owed */
     uint64_t fault_gap_us;
     unsigned fault_total, fault_weight[SIM_FAULTS];
-    uint32_t amnesiacs;                /* bit per node: may lose its disk */
-    struct ring_sim *ring;             /* NULL: the ring does not change */
-    uint64_t moved_at[SIM_PARTITIONS]; /* when a node last changed its lists of the partition */
+    uint32_t amnesiacs;                    /* bit per node: may lose its disk */
+    struct ring_sim *ring;                 /* NULL: the ring does not change */
+    uint64_t moved_at[SIM_PARTITIONS];     /* when a node last changed its lists of the partition */
+    uint64_t overtaken_at[SIM_PARTITIONS]; /* when a node last left its move for a later change */
     uint64_t owned_at[SIM_PARTITIONS][SIM_NODES]; /* when a list that had this primary last ended */
     struct dcs *dcs;                              /* NULL: there is one data centre */
     bool aimed;         /* nothing breaks but what a change of the ring depends on */

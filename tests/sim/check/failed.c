@@ -140,6 +140,22 @@ static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t w
     return false;
 }
 
+/* Has a node moved the partition by a ring change that a later or a concurrent one has replaced elsewhere? */
+static bool has_met_overtaken_change(const struct sim *s, const struct request *r, uint32_t well)
+{
+    unsigned p = s->key[r->key].partition;
+
+    for (unsigned a = 0; a < s->nodes; a++) {
+        const struct ring_view *old = &s->node[a].view;
+
+        for (unsigned b = 0; b < s->nodes && well >> a & 1; b++)
+            if (well >> b & 1 && !node_is_remote(s, a, b) && s->node[a].index.other[p].count > 0 &&
+                ring_compare(&s->node[b].view, old) > 0 && s->node[b].view.epoch != old->epoch + 1)
+                return true;
+    }
+    return s->overtaken_at[p] >= r->accepted_at;
+}
+
 /* A fallback without the key refuses a coordinator with an older ring, in which it may be an owner (docs/consistency.md). */
 static bool has_newer_fallback(const struct sim *s, const struct request *r, uint32_t well)
 {
@@ -189,6 +205,7 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         !excuse_if(EXCUSE_LOST_MESSAGE, s->net.lost_at[r->key] >= r->accepted_at) &&
         !excuse_if(EXCUSE_STALLED_PULL, has_met_stalled_pull(s, r)) &&
         !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r) && lacks_owner(s, r, well)) &&
+        !excuse_if(EXCUSE_OVERTAKEN_RING, has_met_overtaken_change(s, r, well)) &&
         !excuse_if(EXCUSE_OLDER_RING, has_newer_fallback(s, r, well)) &&
         !excuse_if(EXCUSE_LOST_PAGE, damaged > 0 && damaged == primaries))
         sim_fail(s,
