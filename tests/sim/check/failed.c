@@ -121,7 +121,8 @@ static uint32_t owners_in(const struct sim *s, unsigned node, const struct ring_
     return owners;
 }
 
-/* Is an old or a new owner of the key unable to serve the request? Nodes may differ in who the owners are. */
+/* Is an old or a new owner of the key unable to serve the request? Nodes may differ in who the owners are. A change goes
+ * on without an owner that is believed to be down, and then fences its requests. */
 static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t well)
 {
     unsigned p = s->key[r->key].partition;
@@ -135,7 +136,7 @@ static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t w
                       owners_in(s, n, &s->node[n].index.other[p]);
     }
     for (unsigned n = 0; n < s->nodes; n++)
-        if (owners >> n & 1 && !(well >> n & 1 && answers(s, n, r) && is_asked(s, n, r, true)))
+        if (owners >> n & 1 && !(well >> n & 1 && answers(s, n, r) && is_asked(s, n, r, false)))
             return true;
     return false;
 }
