@@ -11,6 +11,7 @@
 #include "core/coord/handoff.h"
 #include "store/commit/commit_area.h"
 #include "store/fs/catalog_file.h"
+#include "store/fs/outage.h"
 #include "store/fs/reserve.h"
 #include "store/fs/touch.h"
 #include "workers/acl/acl_store.h"
@@ -703,6 +704,9 @@ int main(int argc, char **argv)
     w->index = (uint16_t)w->child.index;
     w->workers = (uint16_t)w->conf.node.workers;
     w->started_us = clock_mono_us();
+    outage_watch(w->conf.node.data_dir);
+    if (outage_is_in_progress())
+        give_up("cannot start while all reads from the disk fail", -ERR_IO, w->conf.node.data_dir);
     if (w->child.recover)
         return recover_and_exit(w);
     if (w->index >= w->workers)

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "store/fs/outage.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -41,11 +42,12 @@ int file_read_at(int fd, void *data, size_t len, uint64_t offset, size_t *got)
     *got = 0;
     while (*got < len) {
         ssize_t n = pread(fd, p + *got, len - *got, (off_t)(offset + *got));
+        int error = n < 0 ? errno : 0;
 
-        if (n < 0 && errno == EINTR)
+        if (error == EINTR || (error == EIO && outage_await_end()))
             continue;
         if (n < 0)
-            return err_from_errno(errno);
+            return err_from_errno(error);
         if (n == 0)
             break;
         *got += (size_t)n;

@@ -13,7 +13,8 @@
 /* Write all bytes at the offset. -ERR_DISKFULL, -ERR_IO. */
 int file_write_at(int fd, const void *data, size_t len, uint64_t offset);
 
-/* Read up to len bytes at the offset; returns in *got how many there were before the end. */
+/* Read up to len bytes at the offset; returns in *got how many there were before the end.
+ * In a worker, it waits for the end of an outage of the whole disk (outage.h). */
 int file_read_at(int fd, void *data, size_t len, uint64_t offset, size_t *got);
 
 /* fdatasync. A failure must never be followed by another try on the same descriptor. */

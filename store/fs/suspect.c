@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "store/fs/file.h"
+#include "store/fs/outage.h"
 #include "store/vnode/vnode.h"
 
 /* In a note: the process may have died of something else. The file tells. */
@@ -136,7 +137,7 @@ static void on_crash(const void *address)
     uint32_t found = address == NULL ? SUSPECT_NONE : find_partition((uintptr_t)address);
 
     /* A full copy-on-write file system answers a store to the lock file with SIGBUS. No data is damaged. */
-    if (found == LOCK_FILE)
+    if (found == LOCK_FILE || outage_is_in_progress())
         return;
     if (working != SUSPECT_NONE) {
         suspect_note(working);

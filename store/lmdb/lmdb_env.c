@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "store/fs/file.h"
+#include "store/fs/outage.h"
 #include "store/fs/suspect.h"
 #include "store/lmdb/lmdb_call.h"
 #include "store/lmdb/lmdb_cursor.h"
@@ -252,8 +253,8 @@ static int open_error(int rc, const char *path, bool create)
         return lmdb_file_format(path) != LMDB_FORMAT_OURS ? -ERR_CORRUPT
                : lmdb_library_rejects(path)               ? -ERR_VERSION
                                                           : -ERR_AGAIN;
-    if (rc == EIO && !create)
-        return -ERR_CORRUPT; /* the disk cannot read the file */
+    if (rc == EIO && !create) /* the disk cannot read the file */
+        return outage_is_in_progress() ? -ERR_IO : -ERR_CORRUPT;
     if (rc == MDB_MAP_RESIZED)
         return -ERR_AGAIN; /* the writer has just let the file grow */
     return rc == EINVAL || rc == EAGAIN ? -ERR_IO : err_from_lmdb(rc);

@@ -6,6 +6,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "store/fs/outage.h"
 #include "store/lmdb/lmdb_call.h"
 
 #include <errno.h>
@@ -30,7 +31,6 @@ enum {
     LATELY_US = 30000000,
     FORGET_US = 120000000, /* a disk may take a minute to report a failure */
     BACKGROUND_WAITS = 8,
-    DIRECT_BYTES = 4096, /* the size and alignment of a read that bypasses the page cache */
 };
 
 struct failure {
@@ -116,18 +116,10 @@ static struct failure *find_failure(const struct page_range *page)
 /* A file's first page is rewritten so often that it is hardly ever a bad sector. */
 static bool whole_disk_fails(int fd)
 {
-    _Alignas(DIRECT_BYTES) uint8_t first_page[DIRECT_BYTES];
     char path[32];
 
     snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
-    int direct = open(path, O_RDONLY | O_DIRECT | O_CLOEXEC);
-
-    if (direct < 0)
-        return false;
-    bool fails = pread(direct, first_page, sizeof first_page, 0) < 0 && errno != EINVAL;
-
-    close(direct);
-    return fails;
+    return outage_probe(path);
 }
 
 /* An outage of the whole disk damages no page: a salvage would then find nothing in a sound file.

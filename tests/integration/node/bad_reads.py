@@ -156,6 +156,17 @@ def flushes_outlast_a_long_failure_of_all_reads():
 
 
 @case
+def a_worker_that_starts_during_such_a_failure_discards_nothing():
+    global worker
+    with fault("fail", EVERYTHING):
+        os.kill(worker, signal.SIGKILL)
+        until("a refused start", lambda: "cannot start while all reads from the disk fail" in cluster.log(1))
+    until("all keys are readable", lambda: can_read(0, KEYS) and can_read(1, KEYS))
+    equal(glob.glob(cluster.data_dir(1) + "/quarantine/*"), [])
+    worker = cluster.children(1)["worker-0"]
+
+
+@case
 def a_file_with_a_page_that_stays_unreadable_is_set_aside():
     with fault("fail", block_of(0, KEYS[7])):
         until("the quarantine", lambda: (get(0, KEYS[7]), glob.glob(cluster.data_dir(1) + "/quarantine/*"))[1])

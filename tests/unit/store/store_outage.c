@@ -1,0 +1,103 @@
+/* An outage of the whole disk, and bad sectors. tests/integration/node/bad_reads.py restarts a worker during a real one. */
+#include "store/fs/outage.h"
+#include "tests/unit/kit/store_kit.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <sys/syscall.h>
+
+#include <cmocka.h>
+
+static char dir[256];
+static unsigned outage_seconds;
+static const char *bad_files[2];
+static bool is_bad[1024]; /* by descriptor */
+
+/* Before Linux 6.6, tmpfs refuses O_DIRECT. */
+int open(const char *path, int flags, ...)
+{
+    int fd = (int)syscall(SYS_openat, AT_FDCWD, path, flags & ~O_DIRECT, 0600);
+
+    assert_in_range(fd, 0, sizeof is_bad - 1);
+    is_bad[fd] = false;
+    for (size_t i = 0; i < 2; i++)
+        is_bad[fd] |= bad_files[i] != NULL && strcmp(strrchr(path, '/') + 1, bad_files[i]) == 0;
+    return fd;
+}
+
+ssize_t pread(int fd, void *data, size_t len, off_t offset)
+{
+    errno = EIO;
+    return outage_seconds > 0 || is_bad[fd] ? -1 : syscall(SYS_pread64, fd, data, len, offset);
+}
+
+unsigned sleep(unsigned seconds)
+{
+    assert_in_range(seconds, 1, outage_seconds);
+    outage_seconds -= seconds;
+    return 0;
+}
+
+static int load_data(void)
+{
+    char path[FILE_PATH], text[8];
+    size_t got = 0;
+
+    file_path(path, "%s/data", dir);
+    int err = file_load(path, text, sizeof text, &got);
+
+    assert_true(err != 0 || slice_equal(slice_of(text, got), slice_str("value")));
+    return err;
+}
+
+static int set_up(void **state)
+{
+    static const char *const names[] = {"node-id", "starts", "data"};
+
+    (void)state;
+    kit_dir(dir, sizeof dir);
+    for (size_t i = 0; i < 3; i++)
+        assert_int_equal(file_replace(dir, names[i], slice_str("value")), 0);
+    outage_watch(dir);
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    kit_remove(dir);
+    return 0;
+}
+
+static void a_read_waits_for_the_end_of_an_outage(void **state)
+{
+    (void)state;
+    outage_seconds = 100;
+    assert_true(outage_is_in_progress());
+    assert_int_equal(load_data(), 0);
+    assert_int_equal(outage_seconds, 0);
+}
+
+static void a_bad_sector_fails_at_once_even_if_a_probe_has_one_too(void **state)
+{
+    static const char *const others[] = {NULL, "node-id", "starts"};
+
+    (void)state;
+    bad_files[0] = "data";
+    for (size_t i = 0; i < 3; i++) {
+        bad_files[1] = others[i];
+        assert_int_equal(load_data(), -ERR_IO);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_read_waits_for_the_end_of_an_outage),
+        cmocka_unit_test(a_bad_sector_fails_at_once_even_if_a_probe_has_one_too),
+    };
+
+    return cmocka_run_group_tests(tests, set_up, tear_down);
+}
