@@ -14,6 +14,7 @@
 #include <fcntl.h>
 #include <stdatomic.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #define META_MAGIC 0xBEEFC0DEu
@@ -101,7 +102,8 @@ static void lock_pages(const void *map, size_t bytes)
 {
     static _Atomic bool has_logged;
 
-    if (map != NULL && mlock(map, bytes) != 0 && !atomic_exchange(&has_logged, true))
+    /* The sanitizers turn mlock() into a no-op. */
+    if (map != NULL && syscall(SYS_mlock, map, bytes) != 0 && !atomic_exchange(&has_logged, true))
         log_notice("cannot lock LMDB's meta pages in memory: %s; if the data exceeds memory, allow "
                    "12 KiB for each replica with ulimit -l",
                    strerror(errno));
