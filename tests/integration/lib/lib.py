@@ -20,7 +20,7 @@ ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.realpath(__file__))
 BUILD = os.environ.get("CLOCKWISE_BUILD", os.path.join(ROOT, "build"))
 SANITIZED = re.search("address|thread", os.path.basename(os.path.normpath(BUILD))) is not None
 PROTOCOL_GUARD = "99999"  # the folder in vnodes/ that is no vnode: store/fs/protocol_file.h
-PATIENCE_S = 120
+PATIENCE_S = 360 if SANITIZED else 120
 RECOVERY_S = 30  # a fault explains failed requests for so long
 PATIENT = "cluster.request_timeout=10s"  # a machine that is busy with other tests may stand still for seconds
 TRANSIENT = ("CLUSTERDOWN", "UNKNOWN", "TIMEOUT", "NOQUORUM", "BUSY", "TRYAGAIN")
