@@ -9,6 +9,7 @@
 #include "gossipd/node/split.h"
 #include "gossipd/node/superseded.h"
 #include "ipc/sockaddr.h"
+#include "store/fs/outage.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -540,6 +541,7 @@ static bool on_reload(void *arg, char why[CHILD_WHY])
         conf_take_reloadable(&g->conf, &fresh, NULL, NULL, why) < 0)
         return false;
     log_setup(g->child.process_name, (enum log_level)conf_log_level(&g->conf));
+    outage_watch(g->conf.node.data_dir); /* or an unreadable ring would count as lost */
     use_secrets(g);
     settings_configure(g);
     if (g->streams == NULL)
@@ -568,6 +570,7 @@ int main(int argc, char **argv)
     if (conf_load(&g->conf, g->child.config, error) != 0)
         give_up("configuration", -ERR_INVAL, error);
     log_setup(g->child.process_name, (enum log_level)conf_log_level(&g->conf));
+    outage_watch(g->conf.node.data_dir); /* or an unreadable ring would count as lost */
     g->loop = loop_new();
     if (g->loop == NULL)
         give_up("start", -ERR_NOMEM, "cannot create the event loop");

@@ -14,7 +14,7 @@
 int file_write_at(int fd, const void *data, size_t len, uint64_t offset);
 
 /* Read up to len bytes at the offset; returns in *got how many there were before the end.
- * In a worker, it waits for the end of an outage of the whole disk (outage.h). */
+ * After outage_watch(), it waits for the end of an outage of the whole disk. */
 int file_read_at(int fd, void *data, size_t len, uint64_t offset, size_t *got);
 
 /* fdatasync. A failure must never be followed by another try on the same descriptor. */
