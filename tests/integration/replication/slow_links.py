@@ -43,14 +43,15 @@ def cut() -> None:
 
 
 def heal() -> int:
-    """Returns the bytes that the workers have sent until all hints are delivered."""
+    """Returns the bytes that have crossed until all hints are delivered. The receivers count them, because packet loss
+    breaks some connections, and what their sockets had buffered never crosses."""
     eventually("there are hints", lambda: total("hints_pending", *nodes) > 0)
-    before = total("peer_bytes_out", *nodes)
+    before = total("peer_bytes_in", *nodes)
     for device in ("xa", "xb"):
         limit(net.hub, device, "1mbit")
     net.link("up")
     eventually("the hints are delivered", lambda: total("hints_pending", *nodes) == 0, SECONDS)
-    return total("peer_bytes_out", *nodes) - before
+    return total("peer_bytes_in", *nodes) - before
 
 
 @case
