@@ -9,7 +9,7 @@ import subprocess
 from lib import BUILD, Cluster, case, equal, eventually, finish, skip
 from lib_failover import counter
 from lib_net import TAG, inside, ip, possible, start
-from lib_paged import OPTIONS, await_agreement, fill, primaries
+from lib_paged import OPTIONS, await_agreement, configure, fill, primaries
 
 if why_not := possible():
     skip("slow links", why_not)
@@ -94,6 +94,11 @@ def a_backlog_is_shipped_once() -> None:
     with inside(1):
         cluster = Cluster(nodes=2, workers=1, datacenters=2, delay="20ms", options=OPTIONS)
         r = cluster.redis(1)
+        # A connection may fail to open on a congested link. Answers are then lost, and the sender rightly repeats.
+        # So this write uses up the bandwidth until both directions are connected again.
+        configure(cluster, [1], "datacenter_bandwidth", "1")
+        r("SET", "first", dice.randbytes(1000))
+        eventually("the first write is shipped", lambda: cluster.redis(2)("EXISTS", "first"))
         cluster.cut()
         eventually("the link is down", lambda: counter(cluster, 1, "peer_remote_links_ready") == 0)
         for key, size in enumerate(sizes):
@@ -103,8 +108,11 @@ def a_backlog_is_shipped_once() -> None:
             return "backlog_objects=0" in r.info("everything")["datacenter1"]
 
         eventually("there is a backlog", lambda: not is_shipped())
-        limit(f"{TAG}-1", "lo", "2mbit")  # each byte passes twice: to the relay, and from it
         cluster.heal()
+        eventually("the links are up", lambda: all(counter(cluster, k, "peer_remote_links_ready") for k in (1, 2)))
+        limit(f"{TAG}-1", "lo", "2mbit")  # each byte passes twice: to the relay, and from it
+        assert counter(cluster, 1, "peer_bytes_out") < min(sizes)
+        configure(cluster, [1], "datacenter_bandwidth", "0")
         eventually("the backlog is shipped", is_shipped, SECONDS)
         sent = counter(cluster, 1, "peer_bytes_out")
         assert sent < 1.5 * sum(sizes), sent
