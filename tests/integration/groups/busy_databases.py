@@ -2,7 +2,7 @@
 """Fifteen busy linearizable databases stay within the memory bound of docs/operations.md, on leaders and followers."""
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from lib import SANITIZED, Cluster, case, equal, eventually, finish
+from lib import PATIENT, SANITIZED, Cluster, case, equal, eventually, finish
 from lib_failover import NODES, TIMEOUT_MS
 
 DATABASES = range(1, 16)
@@ -10,7 +10,7 @@ BUFFER_MIB, INPUT_MIB, OUTPUT_MIB = 16, 8, 1
 BOUND_MIB = 2 * BUFFER_MIB + INPUT_MIB + OUTPUT_MIB + 32 + 12 * len(DATABASES)
 IDLE_MIB = 2 * BUFFER_MIB + 3 * len(DATABASES)
 cluster = Cluster(nodes=3, workers=1, options=[
-    "partitions=8", "databases=16", f"request_timeout={TIMEOUT_MS}ms", "segment_size=16mb",
+    "partitions=8", "databases=16", PATIENT if SANITIZED else f"request_timeout={TIMEOUT_MS}ms", "segment_size=16mb",
     f"write_buffer_total={BUFFER_MIB}mb", f"total_input={INPUT_MIB}mb", f"total_output={OUTPUT_MIB}mb"])
 processes = {k: [cluster.supervisor(k), *cluster.children(k).values()] for k in NODES}
 
