@@ -541,7 +541,6 @@ static bool on_reload(void *arg, char why[CHILD_WHY])
         conf_take_reloadable(&g->conf, &fresh, NULL, NULL, why) < 0)
         return false;
     log_setup(g->child.process_name, (enum log_level)conf_log_level(&g->conf));
-    outage_watch(g->conf.node.data_dir); /* or an unreadable ring would count as lost */
     use_secrets(g);
     settings_configure(g);
     if (g->streams == NULL)
