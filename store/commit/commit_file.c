@@ -229,7 +229,7 @@ int commit_file_read(struct commit_cursor *cursor,
     if (r.file.id == 0)
         return 0;
     commit_file_path(r.file.path, cursor->folder, r.file.id);
-    r.file.fd = open(r.file.path, O_RDONLY | O_CLOEXEC);
+    r.file.fd = file_open_to_read(r.file.path);
     if (r.file.fd < 0)
         return errno == ENOENT ? -ERR_CORRUPT : err_from_errno(errno);
     int err = read_writes(&r, cursor, visit, arg);

@@ -120,7 +120,7 @@ static int load(const char *dir, struct catalog *catalog, uint64_t *bytes, bool 
     uint64_t offset = 0;
 
     file_path(path, "%s/" CATALOG_FILE, dir);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = file_open_to_read(path);
 
     if (fd < 0)
         return errno == ENOENT ? -ERR_NOTFOUND : err_from_errno(errno);

@@ -35,19 +35,30 @@ int file_write_at(int fd, const void *data, size_t len, uint64_t offset)
     return 0;
 }
 
+int file_open_to_read(const char *path)
+{
+    bool has_retried = false;
+    int fd;
+
+    do
+        fd = open(path, O_RDONLY | O_CLOEXEC);
+    while (fd < 0 && outage_should_retry(&has_retried));
+    return fd;
+}
+
 int file_read_at(int fd, void *data, size_t len, uint64_t offset, size_t *got)
 {
+    bool has_retried = false;
     uint8_t *p = data;
 
     *got = 0;
     while (*got < len) {
         ssize_t n = pread(fd, p + *got, len - *got, (off_t)(offset + *got));
-        int error = n < 0 ? errno : 0;
 
-        if (error == EINTR || (error == EIO && outage_await_end()))
+        if (n < 0 && (errno == EINTR || outage_should_retry(&has_retried)))
             continue;
         if (n < 0)
-            return err_from_errno(error);
+            return err_from_errno(errno);
         if (n == 0)
             break;
         *got += (size_t)n;
@@ -166,7 +177,7 @@ int file_replace(const char *dir, const char *name, struct slice content)
 
 int file_load(const char *path, void *data, size_t size, size_t *got)
 {
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = file_open_to_read(path);
     struct stat st;
     int err;
 

@@ -13,6 +13,9 @@
 /* Write all bytes at the offset. -ERR_DISKFULL, -ERR_IO. */
 int file_write_at(int fd, const void *data, size_t len, uint64_t offset);
 
+/* open() with O_RDONLY. After outage_watch(), it waits for the end of an outage of the whole disk. */
+int file_open_to_read(const char *path);
+
 /* Read up to len bytes at the offset; returns in *got how many there were before the end.
  * After outage_watch(), it waits for the end of an outage of the whole disk. */
 int file_read_at(int fd, void *data, size_t len, uint64_t offset, size_t *got);

@@ -35,14 +35,22 @@ bool outage_is_in_progress(void)
     return probes[0][0] != 0 && outage_probe(probes[0]) && outage_probe(probes[1]);
 }
 
-bool outage_await_end(void)
+bool outage_should_retry(bool *has_retried)
 {
-    if (!outage_is_in_progress())
+    if (probes[0][0] == 0 || errno != EIO)
         return false;
+    if (!outage_is_in_progress()) {
+        bool is_first = !*has_retried; /* a short outage may have ended before the probe */
+
+        *has_retried = true;
+        errno = EIO;
+        return is_first;
+    }
     log_error("all reads from the disk fail, even of %s: waiting for the disk to return",
               probes[0]);
     do
         sleep(1);
     while (outage_is_in_progress());
+    *has_retried = false;
     return true;
 }

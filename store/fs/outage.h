@@ -16,7 +16,8 @@ void outage_watch(const char *data_dir);
 /* Blocks for two reads at most. Async-signal-safe. */
 bool outage_is_in_progress(void);
 
-/* Blocks until there is no outage. Returns true if there was one. */
-bool outage_await_end(void);
+/* Call it after a failed open() or read. After EIO, it blocks until there is no outage. If it returns false, errno is
+ * unchanged, and the failure is the file's own. *has_retried is false before the first attempt. */
+bool outage_should_retry(bool *has_retried);
 
 #endif

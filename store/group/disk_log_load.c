@@ -115,7 +115,7 @@ static int read_block(const struct disk_log *l, struct disk_block *b)
     size_t got = 0;
 
     disk_dir_segment_path(path, l->dir, b->segment);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = file_open_to_read(path);
 
     if (fd < 0)
         return err_from_errno(errno);

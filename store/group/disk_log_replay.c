@@ -165,7 +165,7 @@ static int replay_segment(void *arg, uint64_t number)
 
     ASSERT(l->synced == 0 && l->sync.fd < 0);
     disk_dir_segment_path(path, l->dir, number);
-    *r = (struct reader){l, r->out, r->flushed, .fd = open(path, O_RDONLY | O_CLOEXEC)};
+    *r = (struct reader){l, r->out, r->flushed, .fd = file_open_to_read(path)};
     if (r->fd < 0)
         return errno == ENOENT ? -ERR_IO : err_from_errno(errno);
     r->size = file_size(path);

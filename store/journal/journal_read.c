@@ -220,7 +220,7 @@ static int look_for_cuts(const char *dir, struct journal_replay *r)
         if (segment->damaged || segment->bytes >= segment->made_bytes || segment->bytes <= end)
             continue;
         journal_file_path(path, dir, segment->sequence);
-        int fd = open(path, O_RDONLY | O_CLOEXEC);
+        int fd = file_open_to_read(path);
         int err = fd < 0 ? err_from_errno(errno) : file_read_at(fd, start, sizeof start, end, &got);
         if (fd >= 0)
             close(fd);

@@ -69,7 +69,7 @@ int journal_salvage_record(const char *dir, const struct journal_segment *segmen
     if (d == NULL)
         return -ERR_NOMEM;
     journal_file_path(path, dir, segment->sequence);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = file_open_to_read(path);
 
     if (fd >= 0) {
         file_read_at(fd, &d->header, sizeof d->header, 0, &d->len);

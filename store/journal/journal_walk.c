@@ -45,7 +45,7 @@ static int read_segment(struct journal_walker *w, const char *path, uint64_t byt
 {
     uint8_t step[READ_STEP];
     size_t at, n, used = 0;
-    int err = 0, fd = open(path, O_RDONLY | O_CLOEXEC);
+    int err = 0, fd = file_open_to_read(path);
 
     if (fd < 0)
         return err_from_errno(errno);

@@ -95,7 +95,7 @@ enum lmdb_format lmdb_file_format(const char *folder)
     char path[FILE_PATH];
 
     file_path(path, "%s/data.mdb", folder);
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = file_open_to_read(path);
 
     if (fd < 0)
         return LMDB_FORMAT_UNKNOWN;
@@ -144,7 +144,7 @@ int lmdb_file_check(const char *folder, bool live)
     int fd, err;
 
     file_path(path, "%s/data.mdb", folder);
-    fd = open(path, O_RDONLY | O_CLOEXEC);
+    fd = file_open_to_read(path);
     if (fd < 0) {
         err = errno == ENOENT ? 0 : err_from_errno(errno);
         return errno == ENOTDIR || errno == ELOOP || errno == EIO ? -ERR_CORRUPT : err;

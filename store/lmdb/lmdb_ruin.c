@@ -18,7 +18,7 @@ int lmdb_env_inspect(const char *path)
     if (err != 0)
         return err;
     file_path(file, "%s/data.mdb", path);
-    int fd = open(file, O_RDONLY | O_CLOEXEC);
+    int fd = file_open_to_read(file);
 
     if (fd < 0)
         return err_from_errno(errno);
@@ -53,7 +53,7 @@ int lmdb_ruin_open(struct lmdb_ruin *r, const char *folder)
 
     lmdb_ruin_close(r);
     file_path(file, "%s/data.mdb", folder);
-    int fd = open(file, O_RDONLY | O_CLOEXEC);
+    int fd = file_open_to_read(file);
 
     if (fd == 0) /* standard input was closed */
         fd = fcntl(fd, F_DUPFD_CLOEXEC, 1);

@@ -1,5 +1,6 @@
 /* An outage of the whole disk, and bad sectors. tests/integration/node/bad_reads.py restarts a worker during a real one. */
 #include "store/fs/outage.h"
+#include "store/lmdb/lmdb_env.h"
 #include "tests/unit/kit/store_kit.h"
 
 #include <errno.h>
@@ -12,14 +13,21 @@
 
 static char dir[256];
 static unsigned outage_seconds;
+static bool outage_fails_open; /* the directories are not in the cache */
+static unsigned failing_reads; /* an outage that ends before a probe can see it */
 static const char *bad_files[2];
 static bool is_bad[1024]; /* by descriptor */
 
 /* Before Linux 6.6, tmpfs refuses O_DIRECT. */
 int open(const char *path, int flags, ...)
 {
+    errno = EIO;
+    if (outage_seconds > 0 && outage_fails_open)
+        return -1;
     int fd = (int)syscall(SYS_openat, AT_FDCWD, path, flags & ~O_DIRECT, 0600);
 
+    if (fd < 0)
+        return -1;
     assert_in_range(fd, 0, sizeof is_bad - 1);
     is_bad[fd] = false;
     for (size_t i = 0; i < 2; i++)
@@ -30,6 +38,10 @@ int open(const char *path, int flags, ...)
 ssize_t pread(int fd, void *data, size_t len, off_t offset)
 {
     errno = EIO;
+    if (failing_reads > 0) {
+        failing_reads--;
+        return -1;
+    }
     return outage_seconds > 0 || is_bad[fd] ? -1 : syscall(SYS_pread64, fd, data, len, offset);
 }
 
@@ -80,6 +92,38 @@ static void a_read_waits_for_the_end_of_an_outage(void **state)
     assert_int_equal(outage_seconds, 0);
 }
 
+static void an_open_waits_for_the_end_of_an_outage(void **state)
+{
+    (void)state;
+    outage_fails_open = true;
+    outage_seconds = 100;
+    assert_int_equal(load_data(), 0);
+    assert_int_equal(outage_seconds, 0);
+}
+
+static void a_read_is_repeated_after_an_outage_that_the_probe_has_missed(void **state)
+{
+    (void)state;
+    failing_reads = 1;
+    assert_int_equal(load_data(), 0);
+}
+
+static void an_outage_makes_no_lmdb_file_look_damaged(void **state)
+{
+    struct lmdb_env *env;
+
+    (void)state;
+    assert_int_equal(lmdb_env_create(&env, dir), 0);
+    assert_int_equal(lmdb_env_settle(env), 0);
+    lmdb_env_close(env);
+    for (int fails_open = 0; fails_open < 2; fails_open++) {
+        outage_fails_open = fails_open;
+        outage_seconds = 100;
+        assert_int_equal(lmdb_env_inspect(dir), 0);
+        assert_int_equal(outage_seconds, 0);
+    }
+}
+
 static void a_bad_sector_fails_at_once_even_if_a_probe_has_one_too(void **state)
 {
     static const char *const others[] = {NULL, "node-id", "starts"};
@@ -96,6 +140,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_read_waits_for_the_end_of_an_outage),
+        cmocka_unit_test(an_open_waits_for_the_end_of_an_outage),
+        cmocka_unit_test(a_read_is_repeated_after_an_outage_that_the_probe_has_missed),
+        cmocka_unit_test(an_outage_makes_no_lmdb_file_look_damaged),
         cmocka_unit_test(a_bad_sector_fails_at_once_even_if_a_probe_has_one_too),
     };
 
