@@ -10,7 +10,6 @@
 #include "store/fs/suspect.h"
 #include "store/journal/journal_file.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -449,9 +448,7 @@ static int renew_vnodes_without_journal(struct store *s)
 int store_recover_all(const struct store_conf *conf, uint64_t *records)
 {
     struct store *s = calloc(1, sizeof *s);
-    struct dirent *entry;
-    char path[FILE_PATH];
-    DIR *dir = NULL;
+    struct file_list journals = {.numbered = true}; /* not a copy, say */
     int err;
 
     *records = 0;
@@ -460,18 +457,13 @@ int store_recover_all(const struct store_conf *conf, uint64_t *records)
     err = engine_init(s, conf);
     s->vnode_conf.worker = s->flush_conf.worker = VNODE_NO_WORKER;
     if (err == 0) {
-        file_path(path, "%s/journal", s->data_dir);
-        dir = opendir(path);
-        if (dir == NULL)
-            err = err_from_errno(errno);
+        file_path(journals.folder, "%s/journal", s->data_dir);
+        err = file_find(journals.folder);
     }
-    while (err == 0 && (entry = readdir(dir)) != NULL)
-        if (entry->d_name[strspn(entry->d_name, "0123456789")] == 0) /* not a copy, say */
-            err = recover_and_remove(s, entry->d_name, records);
+    while (err == 0 && file_list_next(&journals))
+        journals.err = recover_and_remove(s, journals.name, records);
     if (err == 0)
-        err = renew_vnodes_without_journal(s);
-    if (dir != NULL)
-        closedir(dir);
+        err = journals.err != 0 ? journals.err : renew_vnodes_without_journal(s);
     engine_fini(s);
     free(s);
     return err;

@@ -238,7 +238,12 @@ int file_remove_dir(const char *path)
 
 bool file_exists(const char *path)
 {
-    return access(path, F_OK) == 0;
+    bool has_retried = false;
+
+    while (access(path, F_OK) != 0)
+        if (!outage_should_retry(&has_retried))
+            return false;
+    return true;
 }
 
 int file_find(const char *path)

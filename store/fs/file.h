@@ -71,7 +71,7 @@ bool file_list_next(struct file_list *l);
 /* Remove a directory, the plain files in it, and its FILE_COPY_FOLDER. A missing directory is fine. */
 int file_remove_dir(const char *path);
 
-bool file_exists(const char *path);
+bool file_exists(const char *path); /* waits like file_open_to_read() */
 
 /* Of the page cache, and of LMDB here. */
 #define FILE_PAGE 4096u

@@ -16,7 +16,7 @@ void outage_watch(const char *data_dir);
 /* Blocks for two reads at most. Async-signal-safe. */
 bool outage_is_in_progress(void);
 
-/* Call it after a failed open() or read. After EIO, it blocks until there is no outage. If it returns false, errno is
+/* Call it after a failed system call. After EIO, it blocks until there is no outage. If it returns false, errno is
  * unchanged, and the failure is the file's own. *has_retried is false before the first attempt. */
 bool outage_should_retry(bool *has_retried);
 

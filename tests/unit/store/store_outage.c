@@ -3,6 +3,7 @@
 #include "store/lmdb/lmdb_env.h"
 #include "tests/unit/kit/store_kit.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <setjmp.h>
@@ -15,6 +16,7 @@ static char dir[256];
 static unsigned outage_seconds;
 static bool outage_fails_open; /* the directories are not in the cache */
 static unsigned failing_reads; /* an outage that ends before a probe can see it */
+static bool listing_fails;
 static const char *bad_files[2];
 static bool is_bad[1024]; /* by descriptor */
 
@@ -33,6 +35,24 @@ int open(const char *path, int flags, ...)
     for (size_t i = 0; i < 2; i++)
         is_bad[fd] |= bad_files[i] != NULL && strcmp(strrchr(path, '/') + 1, bad_files[i]) == 0;
     return fd;
+}
+
+int access(const char *path, int mode)
+{
+    errno = EIO;
+    return outage_seconds > 0 ? -1 : (int)syscall(SYS_faccessat, AT_FDCWD, path, mode);
+}
+
+struct dirent *readdir(DIR *folder)
+{
+    char link[32], path[FILE_PATH] = "";
+
+    snprintf(link, sizeof link, "/proc/self/fd/%d", dirfd(folder));
+    assert_true(readlink(link, path, sizeof path - 1) > 0);
+    if (!listing_fails || strcmp(strrchr(path, '/'), "/journal") != 0)
+        return (struct dirent *)readdir64(folder);
+    errno = EIO;
+    return NULL;
 }
 
 ssize_t pread(int fd, void *data, size_t len, off_t offset)
@@ -124,6 +144,38 @@ static void an_outage_makes_no_lmdb_file_look_damaged(void **state)
     }
 }
 
+static void an_outage_hides_no_file(void **state)
+{
+    char path[FILE_PATH];
+
+    (void)state;
+    file_path(path, "%s/data", dir);
+    outage_seconds = 100;
+    assert_true(file_exists(path));
+    file_path(path, "%s/missing", dir);
+    outage_seconds = 100;
+    assert_false(file_exists(path));
+}
+
+static void a_recovery_of_all_journals_fails_if_it_cannot_list_them(void **state)
+{
+    char data_dir[256];
+    uint64_t records;
+
+    (void)state;
+    kit_dir(data_dir, sizeof data_dir);
+    struct store_conf conf = kit_conf(data_dir);
+    struct store *s = kit_open(data_dir);
+
+    kit_wait(s, kit_put(s, 1, 1));
+    store_close(s);
+    listing_fails = true;
+    assert_int_equal(store_recover_all(&conf, &records), -ERR_IO);
+    listing_fails = false;
+    assert_int_equal(store_recover_all(&conf, &records), 0);
+    kit_remove(data_dir);
+}
+
 static void a_bad_sector_fails_at_once_even_if_a_probe_has_one_too(void **state)
 {
     static const char *const others[] = {NULL, "node-id", "starts"};
@@ -143,6 +195,8 @@ int main(void)
         cmocka_unit_test(an_open_waits_for_the_end_of_an_outage),
         cmocka_unit_test(a_read_is_repeated_after_an_outage_that_the_probe_has_missed),
         cmocka_unit_test(an_outage_makes_no_lmdb_file_look_damaged),
+        cmocka_unit_test(an_outage_hides_no_file),
+        cmocka_unit_test(a_recovery_of_all_journals_fails_if_it_cannot_list_them),
         cmocka_unit_test(a_bad_sector_fails_at_once_even_if_a_probe_has_one_too),
     };
 
