@@ -1,4 +1,5 @@
 /* The operators who shard the database, and each node's gossipd, which spreads the map with delays. */
+#include "core/linearizable/group/group_place.h"
 #include "core/linearizable/shard/shard_client.h"
 #include "tests/group/sharded.h"
 
@@ -188,13 +189,27 @@ static bool all_know(void)
     return true;
 }
 
+/* A database whose leaders can be in another data centre has a longer request_timeout. */
+static uint64_t database_timeout_ms(void)
+{
+    uint64_t longest_ms = world.timeout_ms;
+
+    FOR_NODES (n)
+        FOR_WORKERS (w, n)
+            if (w->set != NULL)
+                longest_ms =
+                    max_u64(longest_ms, group_place_timeout_ms(&w->ring->view, world.group_count,
+                                                               world.timeout_ms));
+    return longest_ms;
+}
+
 void sharding_finish(void)
 {
     /* Clients that flush all the time can keep a copy from ending. */
     if (!world_run_until(is_done, 10 * (uint64_t)ELECTION_MS))
         progress_pause_clients();
     /* An attempt whose initial voter has lost its first write ends only after 15 timeouts. The next one succeeds. */
-    world_run_until(is_done, 15 * (uint64_t)world.timeout_ms);
+    world_run_until(is_done, 15 * database_timeout_ms());
     progress_await(is_done, "the database cannot be sharded");
     world.clients_run = true;
     progress_await(all_know, "the map does not reach all workers");
