@@ -7,11 +7,13 @@
 
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
+#include "core/linearizable/group/group_batch.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #define QUEUES      2
+#define DRILL_MOST  5 /* waiters */
 #define CONSUMERS   8
 #define CALLS       (1u << 14)
 #define POPS        (1u << 15)
@@ -33,6 +35,7 @@ struct call {
     uint32_t got, popped; /* of a wait: what its client got, and what a committed entry popped */
     uint32_t taker;       /* of a push: the wait that popped it */
     bool listed;          /* of a push: it is in its list at the end */
+    uint32_t resuming;    /* of a push: resuming_waiters() when it was popped */
 };
 
 static struct call calls[CALLS];
@@ -43,6 +46,12 @@ static struct {
 static uint32_t pop_count;
 static uint32_t consumers[CONSUMERS];
 static uint32_t lengths[GROUPS][QUEUES];
+
+/* The drill's waiters whose node has lost messages, and the attempts of their sessions before that. */
+static struct {
+    const struct call *wait;
+    uint64_t attempt;
+} deafened[DRILL_MOST];
 
 #define FOR_CALLS(c) for (struct call *c = calls + 1; c <= calls + call_count; c++)
 
@@ -202,6 +211,31 @@ void queues_disconnect(const struct worker *w)
         c->end = END_UNKNOWN;
 }
 
+static const struct group_forwarder *forwarder_of(const struct call *c)
+{
+    return &c->worker->set->forwarders[c->group];
+}
+
+/* A bit for each of those that this leader has dropped at a new attempt, and whose RESUME it has yet to execute. */
+static uint32_t resuming_waiters(const struct worker *leader)
+{
+    uint32_t bits = 0;
+
+    for (uint32_t i = 0; i < DRILL_MOST; i++) {
+        const struct call *c = deafened[i].wait;
+        struct group_replica *r = c != NULL ? group_set_running(leader->set, c->group) : NULL;
+
+        for (uint64_t a = deafened[i].attempt + 1; r != NULL && a <= forwarder_of(c)->attempt;
+             a++) {
+            const struct group_session *s = group_lead_find_session(r, forwarder_of(c)->id, a);
+
+            if (s != NULL && group_block_find(s, c->waiter) == NULL)
+                bits |= 1u << i;
+        }
+    }
+    return bits;
+}
+
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
 typeof(data_request_execute_waiting) __real_data_request_execute_waiting,
     __wrap_data_request_execute_waiting;
@@ -227,6 +261,8 @@ int __wrap_data_request_execute_waiting(const struct data_keyspace *keyspace, st
     pops[pop_count].element = last_number(resp_head(reply));
     LOG("%d.%u pops %u for $%u", w->node->number, w->index, pops[pop_count].element,
         pops[pop_count].wait);
+    if (pops[pop_count].element <= call_count)
+        calls[pops[pop_count].element].resuming = resuming_waiters(w);
     store_le32(mark + 1, pop_count++);
     world.starving = false;
     ASSERT(keyspace->del(keyspace->context, slice_of(mark, sizeof mark)) == 0);
@@ -355,13 +391,37 @@ static struct call *abandon_wait(const struct node *dead, uint32_t group)
     return wait;
 }
 
+/* Each element goes to the oldest waiter that is left, except for those that had to resume at that moment. */
+static void check_order(struct call *const *waits, struct call *const *pushes, uint32_t count)
+{
+    uint32_t served = 0;
+
+    for (uint32_t p = 0; p < count; p++) {
+        for (uint32_t i = 0; i < count; i++) {
+            if (served >> i & 1)
+                continue;
+            bool got = waits[i]->got == number_of(pushes[p]);
+
+            if (excuse_if(EXCUSE_RESUMING_WAITER, !got && pushes[p]->resuming >> i & 1))
+                continue;
+            if (!got)
+                world_fail("order of service: $%u got %u instead of %u", number_of(waits[i]),
+                           waits[i]->got, number_of(pushes[p]));
+            served |= 1u << i;
+            break;
+        }
+    }
+    if (served != (1u << count) - 1)
+        world_fail("order of service: a waiter got an element that the drill has not pushed");
+}
+
 /* Without other faults, one disturbance hits a row of waiters. Each must get its element, in their order. */
 void queues_drill(uint32_t group, struct node *leader, bool may_kill)
 {
     enum { LOSE_ANSWERS, BREAK_LINKS, KILL } kind = below(may_kill ? 3 : 2);
     const struct node *except = kind == KILL ? leader : NULL;
-    uint32_t count = 2 + below(4);
-    struct call *waits[6], *pushes[6], *abandoned = NULL;
+    uint32_t count = 2 + below(DRILL_MOST - 1);
+    struct call *waits[DRILL_MOST], *pushes[DRILL_MOST], *abandoned = NULL;
 
     while (lengths[group][0] > 0) {
         submit_somewhere(NULL, group, CALL_WAIT, 1);
@@ -387,6 +447,12 @@ void queues_drill(uint32_t group, struct node *leader, bool may_kill)
     struct node *deaf = waits[below(count)]->worker->node;
 
     world.cut[leader->number][deaf->number] = kind == LOSE_ANSWERS && deaf != leader;
+    for (uint32_t i = 0; i < count; i++) {
+        if (world.cut[leader->number][waits[i]->worker->node->number]) {
+            deafened[i].wait = waits[i];
+            deafened[i].attempt = forwarder_of(waits[i])->attempt;
+        }
+    }
     pushes[0] = submit_somewhere(except, group, CALL_PUSH, 1);
     for (uint32_t i = 1; i < count; i++)
         ASSERT((pushes[i] = submit(pushes[0]->worker, group, CALL_PUSH, 1)) != NULL);
@@ -394,6 +460,7 @@ void queues_drill(uint32_t group, struct node *leader, bool may_kill)
     world.cut[leader->number][deaf->number] = false;
     await_replies();
     world_run(QUIET_MS);
+    memset(deafened, 0, sizeof deafened);
     if (abandoned != NULL && abandoned->popped != 0)
         world_fail("no pop after a cancel: $%u was cancelled without a leader, but %u was popped",
                    number_of(abandoned), abandoned->popped);
@@ -401,12 +468,7 @@ void queues_drill(uint32_t group, struct node *leader, bool may_kill)
         if (waits[i]->end != END_DONE)
             world_fail("no lost wake-up: $%u has not got its element", number_of(waits[i]));
     /* The last one may have arrived only after the failover, when the others were still returning. */
-    for (uint32_t i = 0; i < count; i++) {
-        bool overtaken = kind == KILL && !waits[count - 1]->waits;
-
-        if (!overtaken && waits[i]->got != number_of(pushes[i]))
-            world_fail("order of service: $%u got %u instead of %u", number_of(waits[i]),
-                       waits[i]->got, number_of(pushes[i]));
-    }
+    if (kind != KILL || waits[count - 1]->waits)
+        check_order(waits, pushes, count);
     faults_start_node(leader);
 }

@@ -31,6 +31,7 @@
     X(EVICTED_REPAIR, "read repairs", "a refused delta's object had left the reader's cache")      \
     X(DAMAGED_REPAIR, "repairs", "a disk lost the record or a page meanwhile")                     \
     X(NO_PAGES, "blocking reads", "fewer than R replicas could store the pages")                   \
+    X(RESUMING_WAITER, "turns of waiters", "skipped while they resumed after a lost message")      \
     X(GROUP_FAILURE, "requests to groups", "they failed during faults")
 
 enum excuse {
