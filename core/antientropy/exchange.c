@@ -411,10 +411,8 @@ void exchange_serve(struct exchange *x, const struct exchange_side *mine,
         return;
     }
     exchange_send(x, &m);
-    if (open->root != mine->root || x->state == XSTATE_OVER)
-        return;
-    x->state = XSTATE_OVER;
-    x->outcome = EXCHANGE_AGREEMENT;
+    if (open->root == mine->root && x->state != XSTATE_OVER)
+        exchange_end_with_equal_roots(x);
 }
 
 void exchange_set_window(struct exchange *x, uint64_t bytes)

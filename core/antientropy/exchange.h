@@ -42,7 +42,7 @@
  * A surplus vnode (EXCHANGE_SURPLUS: its node is no replica of the partition) only gives: it takes
  * nothing, not even newer versions of what it has, for then it would never be done with keys that are
  * written to all the time. Its agreement means that the other side
- * has all that it has; the other side, which it has taken nothing from, has not agreed.
+ * has all that it has; the other side, which it has taken nothing from, has not agreed. Two surplus vnodes never agree.
  *
  * A replica whose disk is full (EXCHANGE_FULL, or a merge that is refused) is sent nothing but deletes of
  * what it has, and goes on giving. What it lacks remains a difference: there is no agreement then.

@@ -205,6 +205,14 @@ static inline bool exchange_is_being_filled(uint32_t flags)
     return (flags & (EXCHANGE_WHOLE | EXCHANGE_SURPLUS | EXCHANGE_FULL)) == 0;
 }
 
+/* Two surplus vnodes meet if one node has an old ring. Each could be deleted because the other has its data. */
+static inline void exchange_end_with_equal_roots(struct exchange *x)
+{
+    x->state = XSTATE_OVER;
+    x->outcome =
+        x->mine.flags & x->theirs_flags & EXCHANGE_SURPLUS ? EXCHANGE_PARTIAL : EXCHANGE_AGREEMENT;
+}
+
 static inline bool exchange_is_wide(const struct exchange *x)
 {
     return x->window > EXCHANGE_BATCH;

@@ -778,8 +778,7 @@ static void finish(struct exchange *x)
         return;
     x->state = XSTATE_OVER;
     /* One that only gives has not taken what this side has; what it has is here. */
-    bool taken =
-        only_gives(x->mine.flags) || !only_gives(x->theirs_flags) || COORD_BUG(AGREED_WITH_GIVER);
+    bool taken = !only_gives(x->theirs_flags) || COORD_BUG(AGREED_WITH_GIVER);
 
     x->outcome = x->partial || !taken ? EXCHANGE_PARTIAL : EXCHANGE_AGREEMENT;
 }
@@ -817,8 +816,7 @@ static int take_opened(struct exchange *x, const struct repair_OPENED *m)
     exchange_progress_copy(&x->theirs_progress, m->progress);
     exchange_look_at_clocks(x);
     if ((m->flags & EXCHANGE_AGREED) != 0) {
-        x->state = XSTATE_OVER;
-        x->outcome = EXCHANGE_AGREEMENT;
+        exchange_end_with_equal_roots(x);
         return 0;
     }
     if (!exchange_check_watermark(x))

@@ -373,6 +373,22 @@ static void a_surplus_vnode_only_gives(void **state)
     }
 }
 
+/* Each takes the other for a replica, because one of them has an old ring. After an agreement it could be deleted. */
+static void two_surplus_vnodes_never_agree(void **state)
+{
+    (void)state;
+    for (int differ = 0; differ < 2; differ++) {
+        struct kit *kit = new_kit(1, 2, 1, 100);
+
+        if (differ)
+            kit_set(kit, 1, 7, 0);
+        kit->side[0].flags = kit->side[1].flags = EXCHANGE_SURPLUS;
+        assert_int_equal(kit_run(kit), EXCHANGE_PARTIAL);
+        assert_int_equal(exchange_outcome(kit->side[1].x), EXCHANGE_PARTIAL);
+        end(kit);
+    }
+}
+
 static void what_cannot_be_stored_is_no_agreement(void **state)
 {
     (void)state;
@@ -839,6 +855,7 @@ int main(void)
         cmocka_unit_test(nothing_is_dead_to_a_replica_that_is_not_whole),
         cmocka_unit_test(a_surplus_vnode_gives_only_what_differs),
         cmocka_unit_test(a_surplus_vnode_only_gives),
+        cmocka_unit_test(two_surplus_vnodes_never_agree),
         cmocka_unit_test(what_cannot_be_stored_is_no_agreement),
         cmocka_unit_test(a_full_disk_is_noticed_and_sent_no_more),
         cmocka_unit_test(a_full_disk_that_is_known_takes_deletes_alone),
