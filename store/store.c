@@ -447,6 +447,8 @@ int store_witness_dot(struct store *s, uint32_t partition, struct dot seen)
               partition);
     v->renewing = true;
     engine_submit(s, v, VNODE_RENEW);
+    /* Anti-entropy waits for this flush. Until then the tree may show a row that has been removed as damaged. */
+    store_flush(s, partition, false);
     return 1;
 }
 

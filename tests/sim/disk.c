@@ -264,8 +264,10 @@ int disk_drop(struct worker *w, unsigned key, uint64_t *lsn)
     ASSERT(owns(w, key));
     poison(w);
     sim_trace(w->sim, "drop", w->node, key, 0);
-    if (key < w->sim->keys && pages_are_missing(w->sim, w->node, key))
+    if (key < w->sim->keys && pages_are_missing(w->sim, w->node, key)) {
         d->mended_us[key] = w->sim->now;
+        blob_set(&d->flushed[key], NULL); /* store_witness_dot() flushes before the next exchange */
+    }
     pages_note_purge(w->sim, w->node, key);
     if (d->dirty_ms[key] == 0)
         d->dirty_ms[key] = node_wall_ms(w->sim, w->node);

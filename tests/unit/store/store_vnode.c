@@ -599,6 +599,36 @@ static void a_dot_that_was_never_issued_here_gives_the_vnode_a_new_id(void **sta
     store_close(s);
 }
 
+/* A collection with a lost page goes this way. Anti-entropy would find no difference in a tree that still has its row. */
+static void a_new_id_is_not_compared_with_a_row_that_was_removed_before(void **state)
+{
+    struct store *s = kit_open(dir);
+    uint64_t id = store_vnode_id(s, P), lsn;
+    struct store_vnode_state before, now;
+    char text[KIT_KEY];
+    unsigned n = 0;
+
+    (void)state;
+    while (kit_partition(kit_key(n, text)) != P)
+        n++;
+    struct slice key = kit_key(n, text);
+    struct position pos = position_of(key);
+
+    kit_put(s, n, n);
+    kit_flush(s);
+    assert_int_equal(store_vnode_state(s, P, &before), 0);
+    assert_int_equal(store_remove(s, P, &pos, key, &lsn), 0);
+    assert_int_equal(store_witness_dot(s, P, (struct dot){id, UINT64_MAX - 1}), 1);
+    do {
+        usleep(200);
+        kit_turn(s);
+        assert_int_equal(store_vnode_state(s, P, &now), 0);
+    } while (now.id == id || now.flushing);
+    assert_int_equal(now.keys, before.keys - 1);
+    assert_int_not_equal(now.root, before.root);
+    store_close(s);
+}
+
 static void another_number_of_partitions_is_refused(void **state)
 {
     struct store_conf conf = kit_conf(dir);
@@ -634,6 +664,7 @@ int main(void)
         TEST(damage_in_the_journal_is_amnesia_of_that_workers_vnodes),
         TEST(a_journal_segment_that_cannot_be_read_is_damage_and_set_aside),
         TEST(a_dot_that_was_never_issued_here_gives_the_vnode_a_new_id),
+        TEST(a_new_id_is_not_compared_with_a_row_that_was_removed_before),
         TEST(another_number_of_partitions_is_refused),
     };
 
