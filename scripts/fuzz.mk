@@ -38,10 +38,11 @@ endef
 $(foreach t,$(FUZZ_TARGETS),$(eval $(call fuzz_rule,$(t))))
 -include $(shell find $(FUZZ_OBJ) -name '*.d' 2>/dev/null)
 
+# A failed assertion resets the handler of SIGABRT. handle_abort=2 keeps it, so that libFuzzer saves the input.
 fuzz: $(addprefix build/fuzz/,$(FUZZ_TARGETS))
 	@for t in $(FUZZ_TARGETS); do echo "$$t:"; mkdir -p build/fuzz/work/$$t; \
 	  (cd build/fuzz/work/$$t && mkdir -p found && \
-	   ../../$$t -max_total_time=$(FUZZ_SECONDS) $(if $(FUZZ_CLANG),-verbosity=0 -print_final_stats=1 -max_len=4096) \
+	   ASAN_OPTIONS="handle_abort=2 $$ASAN_OPTIONS" ../../$$t -max_total_time=$(FUZZ_SECONDS) $(if $(FUZZ_CLANG),-verbosity=0 -print_final_stats=1 -max_len=4096) \
 	     found $$(ls -d ../../../../tests/fuzz/corpus/$${t#fuzz_} 2>/dev/null)) || exit 1; done
 
 # For tests/fuzz/short.sh in `make check`: the same targets with the driver and the objects of the ordinary build.

@@ -29,12 +29,22 @@ static bool restore(struct database *db, const char *key, struct slice payload,
     return fuzz_execute(db, 4, argv, reply);
 }
 
-static void restore_own_dump(struct database *db, struct resp_out *reply)
+/* RDB's types of hashes with expiries. If all fields have expired, no key is left. */
+static bool may_have_expired(uint8_t type)
+{
+    return type == 22 || type == 24 || type == 25;
+}
+
+static void restore_own_dump(struct database *db, uint8_t type, struct resp_out *reply)
 {
     struct resp_out dump;
 
     resp_init(&dump);
-    if (fuzz_execute(db, 2, (struct slice[]){slice_str("dump"), slice_str("k")}, &dump))
+    bool dumped = fuzz_execute(db, 2, (struct slice[]){slice_str("dump"), slice_str("k")}, &dump);
+
+    if (slice_equal(buf_slice(&dump.buf), slice_str("$-1\r\n")))
+        ASSERT(may_have_expired(type));
+    else if (dumped)
         ASSERT(restore(db, "copy", fuzz_bulk(&dump), reply) || db->txn.error == -ERR_LIMIT);
     resp_free(&dump);
 }
@@ -64,7 +74,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     ASSERT(buf_append(&payload, data, size) == 0 &&
            rdb_write_footer(NULL, &payload, RDB_VERSION) == 0);
     if (restore(&db, "k", slice_of(buf_head(&payload), buf_len(&payload)), &reply)) {
-        restore_own_dump(&db, &reply);
+        restore_own_dump(&db, data[0], &reply);
         use_value(&db, &reply);
     } else {
         ASSERT(db.leader.count == 0);
