@@ -223,13 +223,14 @@ static unsigned count_copies(const struct sim *s, unsigned dc, unsigned k, struc
     return copies;
 }
 
-/* A node that has left its ring gives the hint to a local primary. */
+/* A node that has left its ring gives the hint to a local primary. Its own copy need not be durable yet. */
 static bool is_entrusted(const struct sim *s, unsigned node, unsigned k, struct dot dot)
 {
     const struct ring_view *v = &s->node[node].view;
+    unsigned own = covers(s->node[node].disk.durable.object[k], dot);
 
     return v->members[v->self].state == MEMBER_LEFT &&
-           count_copies(s, s->node[node].site, k, dot) > 1;
+           count_copies(s, s->node[node].site, k, dot) > own;
 }
 
 /* The node answers for the writes that it has coordinated. Others have hints of their own. */
