@@ -284,6 +284,7 @@ struct node {
     uint64_t frozen_until; /* events for it wait until then */
     uint64_t thawed_at;
     uint64_t trouble_at;   /* when anything last happened to it */
+    uint64_t faulty_until; /* when others last ceased to take it for failed */
     bool unnoticed;        /* restored from a backup in a way that its own files do not tell */
     uint64_t slow_us;      /* added to what it sends, receives and syncs */
     uint64_t slow_sync_us; /* at most so much is added to its syncs alone */

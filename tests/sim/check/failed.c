@@ -7,6 +7,7 @@
 #include "core/object/object_patch.h"
 #include "tests/sim/excuse.h"
 #include "tests/sim/pages.h"
+#include "tests/sim/ring.h"
 
 /* Nodes that can have served a request all the time: they and everything between them were well, and
  * whoever is not among them was known to be down. 0 if that cannot be said. */
@@ -121,6 +122,22 @@ static uint32_t owners_in(const struct sim *s, unsigned node, const struct ring_
     return owners;
 }
 
+/* Has the change gone on while others took the node for failed, and has the node yet to hear of that? */
+static bool is_left_behind(const struct sim *s, unsigned node, unsigned p)
+{
+    const struct ring_view *own = &s->node[node].view;
+
+    if (s->ring == NULL || s->node[node].faulty_until <= s->ring->node[node].phase_since[p])
+        return false;
+    for (const struct node *n = s->node; n < s->node + s->nodes; n++) {
+        int order = ring_compare(&n->view, own);
+
+        if (order > 0 || (order == 0 && n->view.phase[p] > own->phase[p] + 1))
+            return true;
+    }
+    return false;
+}
+
 /* Is an old or a new owner of the key unable to serve the request? Nodes may differ in who the owners are. A change goes
  * on without an owner that is believed to be down, and then fences its requests. */
 static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t well)
@@ -136,7 +153,8 @@ static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t w
                       owners_in(s, n, &s->node[n].index.other[p]);
     }
     for (unsigned n = 0; n < s->nodes; n++)
-        if (owners >> n & 1 && !(well >> n & 1 && answers(s, n, r) && is_asked(s, n, r, false)))
+        if (owners >> n & 1 && !(well >> n & 1 && answers(s, n, r) && is_asked(s, n, r, false) &&
+                                 !is_left_behind(s, n, p)))
             return true;
     return false;
 }
