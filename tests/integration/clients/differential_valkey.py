@@ -80,10 +80,11 @@ def doubles_have_the_text_of_valkey():
 
 
 def valkey_differs_from_redis(words):
-    """Valkey 9.1 stores members despite a negative offset, and accepts the extreme integers as a list's index."""
+    """Valkey 9.1 stores members despite a negative offset, and cuts the index of LSET to 32 bits."""
     if words[0] == "ZRANGESTORE":
         return any(str(word).upper() == "LIMIT" and str(offset)[:1] == "-" for word, offset in zip(words, words[1:]))
-    return words[0] == "LSET" and words[2:3] in ([-1 << 63], [(1 << 63) - 1])
+    return words[0] == "LSET" and any(isinstance(index, int) and not -1 << 31 <= index < 1 << 31
+                                      for index in words[2:3])
 
 
 def hits_and_misses(client, words):
