@@ -4,6 +4,7 @@ faults.py mixes them with the other faults. Afterwards each comes once more, alo
 healthy, connected majority exists, its clients succeed in every database.
 """
 import functools
+import os
 import random
 import time
 from collections.abc import Callable
@@ -19,6 +20,7 @@ RECOVERY_S = 20
 STEADY_S = 4
 SOCKET_TIMEOUT_S = 15
 KEYS = [f"progress:{i}" for i in range(24)]  # enough for every coordinator and shard
+SYNC_FIELDS = ("hints_pending", "hints_expired", "repair_rounds", "repair_failures", "staleness_seconds")
 
 
 class Failure(NamedTuple):
@@ -69,7 +71,9 @@ def probe(nodes: Nodes, numbers: list[int], databases: range) -> str:
 
 
 def describe_sync(nodes: Nodes) -> list[str]:
-    lines = [f"hints by node: {[nodes.info(k).get('hints_pending') for k in nodes.numbers()]}"]
+    infos = [nodes.info(k) | nodes.info(k, "antientropy") for k in nodes.numbers()]
+    lines = [f"{field} by node: {[info.get(field) for info in infos]}" for field in SYNC_FIELDS]
+    lines.append(f"load average {os.getloadavg()[0]:.0f} on {len(os.sched_getaffinity(0))} CPUs")
     for ring in nodes.rings().values():
         done = nodes.run_tool("wait", "--timeout", INFO_S, at=ring[0])
         lines += (done.stdout + done.stderr).splitlines()[-2:]
