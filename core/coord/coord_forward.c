@@ -33,7 +33,9 @@ candidates(const struct coord *c, const struct place *p, bool nearest, struct re
         r->member[count++] = p->walk->member[i];
         here |= p->walk->member[i] == self;
     }
-    if (coord_is_sloppy(p) && !here && self != RING_NO_OWNER && count < LIMIT_WALK)
+    /* A node that has left is no fallback: neither the lag nor the other nodes would account for its writes. */
+    if (coord_is_sloppy(p) && !here && self != RING_NO_OWNER && count < LIMIT_WALK &&
+        c->view->members[self].state != MEMBER_LEFT)
         r->member[count++] = self;
     for (uint8_t i = 0; i < count; i++)
         r->worker[i] = (uint8_t)coord_worker_at(c, r->member[i], p->partition);

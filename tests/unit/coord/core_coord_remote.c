@@ -345,6 +345,28 @@ static void a_leaving_data_centre_refuses_writes_that_had_begun(void **state)
     assert_null(primary(west, 0)->records[0].bytes.data);
 }
 
+/* No other node would count such a write in the lag. */
+static void a_node_that_has_left_is_no_fallback(void **state)
+{
+    struct msg_PUT put = set("a");
+
+    (void)state;
+    put.w = 1;
+    east->view.members[0].state = MEMBER_LEFT;
+    for (uint32_t p = 0; p < 8; p++)
+        east->view.owner[p] = 1 + p % 2;
+    ring_index_build(&east->view, three.n, &east->index);
+    kit_views(east, views[0]);
+    assert_int_equal(kit_put(east, &east->nodes[0][0], 0, put), 0);
+    settle();
+    assert_int_equal(status_of(east, 0), 0);
+    east->nodes[1][0].up = east->nodes[2][0].up = false;
+    assert_int_equal(kit_put(east, &east->nodes[0][0], 1, put), 0);
+    settle();
+    assert_int_equal(status_of(east, 1), -ERR_NOQUORUM);
+    assert_null(east->nodes[0][0].records[0].bytes.data);
+}
+
 static void a_draining_data_centre_gets_no_more_hints(void **state)
 {
     (void)state;
@@ -445,6 +467,7 @@ int main(void)
         TEST(no_answer_goes_to_an_index_that_another_node_has_taken),
         TEST(a_joining_data_centre_refuses_clients_and_takes_shipped_writes),
         TEST(a_leaving_data_centre_refuses_writes_that_had_begun),
+        TEST(a_node_that_has_left_is_no_fallback),
         TEST(a_draining_data_centre_gets_no_more_hints),
         TEST(a_read_after_a_remote_write_fetches_it_once),
         TEST(a_forwarded_read_keeps_its_context),
