@@ -313,8 +313,9 @@ int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
     } else if (s->nonce != 0) {
         if (m->next_piece > s->acked)
             acknowledge(r, p, m->next_piece);
-        /* Each piece behind a gap reports it. The repeated piece travels alone, and only a probe tells of its loss. */
-        if (m->missing && m->next_piece == s->acked && (s->repeats == 0 || s->probed))
+        /* Each piece behind a gap reports it. The repeated piece travels alone, and only a probe tells of its loss.
+         * A receiver that has restarted can miss acknowledged pieces. The nonce of the repeated piece then ends the stream. */
+        if (m->missing && (s->probed || (m->next_piece == s->acked && s->repeats == 0)))
             go_back(s);
     } else if (m->next_piece > s->acked) {
         acknowledge(r, p, m->next_piece);
