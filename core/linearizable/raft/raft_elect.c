@@ -294,7 +294,7 @@ void raft_elect_flush(struct raft *r)
         postpone(r, r->options.grace_ms);
     }
     if (r->now_ms >= r->election_due_ms && !elected) {
-        if (!may_stand(r))
+        if (!may_stand(r) || r->now_ms < r->abstain_until_ms)
             set_timer(r, r->options.election_ms, r->options.election_ms);
         else if (!raft_log_vote_synced(r) || r->requests_due)
             set_timer(r, r->options.retry_ms, r->options.retry_ms);

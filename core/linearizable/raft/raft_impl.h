@@ -179,8 +179,9 @@ struct raft {
     uint32_t wanted_at_home; /* so many are in the preferred leader's data centre */
 
     uint64_t election_due_ms;
-    uint32_t attempts; /* elections since a leader was last heard */
-    uint32_t grants;   /* of pre-votes: a bit for each position in `config` */
+    uint64_t abstain_until_ms; /* a former leader leaves the election to its slow successor */
+    uint32_t attempts;         /* elections since a leader was last heard */
+    uint32_t grants;           /* of pre-votes: a bit for each position in `config` */
     bool requests_due;
 
     struct raft_follower follower;

@@ -166,6 +166,9 @@ uint64_t raft_transfer_flush(struct raft *r)
     if (r->now_ms >= l->take_over_due_ms) {
         raft_send(r, &p->member, &(struct raft_msg){.kind = RAFT_MSG_TAKE_OVER});
         l->take_over_due_ms = r->now_ms + r->options.retry_ms;
+        /* With a faster disk, this replica would win every election before the successor has synced its vote. */
+        if (p->condition & RAFT_SLOW)
+            r->abstain_until_ms = r->now_ms + 2 * raft_timing_catch_up_ms(r, p);
     }
     return min_u64(l->take_over_due_ms, l->transfer_until_ms);
 }
