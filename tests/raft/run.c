@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "core/linearizable/raft/raft_impl.h"
 
 #define CHAOS_MS   10000
 #define HEALING_MS 20000
@@ -231,10 +232,21 @@ static void drill_serving(void)
     fail("progress: the healed group does not answer both reads and writes");
 }
 
+static bool no_disk_counts_as_slow(void)
+{
+    FOR_NODES (n)
+        if (n->raft != NULL && raft_timing_disk_is_slow(n->raft))
+            return false;
+    return true;
+}
+
 static void drill_idle(void)
 {
     world.clients = false;
     run_for(2000);
+    /* Seconds after a stall, a replica probes its disk, and reports that it is fast again. */
+    if (!no_disk_counts_as_slow() && run_until(no_disk_counts_as_slow, HEALING_MS))
+        run_for(2000);
     uint64_t messages = world.messages;
 
     run_for(4 * (uint64_t)ELECTION_MS);
