@@ -18,7 +18,11 @@ static struct writer {
     struct typed_key *key;
     uint32_t version;
     uint64_t sent_ms;
+    const struct worker *worker;
+    uint64_t life; /* of the worker */
 } writers[3];
+
+static struct buf abandoned; /* struct writer: those that got no reply in time */
 
 const char *typed_member(const struct typed_key *k, uint32_t number)
 {
@@ -131,8 +135,31 @@ static void send_next(struct writer *writer, struct worker *w)
             direct_send(w, GROUP_WRITE, "SETRANGE filler%u %u x; PEXPIREAT filler%u " EXPIRY, n,
                         FILLER_BYTES, n);
     } else if (may_grow(k) && k->type != DATA_LIST) {
-        *writer = (struct writer){add_member(w, k), k, k->least + 1, world.now_ms};
+        *writer = (struct writer){add_member(w, k), k, k->least + 1, world.now_ms, w, w->life};
     }
+}
+
+static bool is_in_flight(const struct writer *writer)
+{
+    return writer->key != NULL && !writer->request->ended && writer->worker->life == writer->life;
+}
+
+static void reset_writer(struct writer *writer)
+{
+    if (is_in_flight(writer))
+        ASSERT(buf_append(&abandoned, writer, sizeof *writer) == 0);
+    *writer = (struct writer){0};
+}
+
+static bool no_write_is_in_flight(void)
+{
+    for (struct writer oldest; buf_len(&abandoned) > 0; buf_consume(&abandoned, sizeof oldest)) {
+        memcpy(&oldest, buf_head(&abandoned), sizeof oldest);
+        if (is_in_flight(&oldest))
+            return false;
+    }
+    buf_free(&abandoned);
+    return true;
 }
 
 static void step_writer(struct writer *writer)
@@ -142,7 +169,7 @@ static void step_writer(struct writer *writer)
         return;
     if (writer->key != NULL && has_succeeded(writer->request))
         writer->key->least = (uint32_t)max_u64(writer->key->least, writer->version);
-    *writer = (struct writer){0};
+    reset_writer(writer);
     struct worker *w = typed.writes && chance(4) ? world_any_worker() : NULL;
 
     if (w != NULL && worker_runs(w) && w->ring != NULL && !w->node->starving && !w->node->stopping)
@@ -170,7 +197,8 @@ bool typed_await(const struct direct *d)
 void typed_stop_writes(void)
 {
     typed.writes = false;
-    memset(writers, 0, sizeof writers);
+    for (size_t i = 0; i < sizeof writers / sizeof *writers; i++)
+        reset_writer(&writers[i]);
 }
 
 /* Checking. */
@@ -219,6 +247,8 @@ static void check_key(struct typed_key *k, const char *property)
 
 void typed_check(const char *property)
 {
+    /* A write can wait behind the long reply to a backup, and would change its key after the check. */
+    progress_await(no_write_is_in_flight, "a write gets no reply");
     FOR_TYPED_KEYS (k)
         check_key(k, property);
     uint32_t counted = leading_number(direct_request(0, "DBSIZE", "", ""));
