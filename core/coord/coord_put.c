@@ -29,7 +29,8 @@ struct job {
     struct slice context;
     uint64_t confirmed;          /* see coord_put_after_read() */
     struct coord_update *update; /* NULL unless the write changes a mergeable state */
-    bool was_mergeable, becomes_mergeable, is_paged, unproven;
+    bool was_mergeable, becomes_mergeable, is_paged;
+    enum coord_heard heard;
 };
 
 static void answer(struct coord *c, const struct job *job, int status)
@@ -299,6 +300,10 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (has_wrong_type(c, put))
         return -ERR_WRONGTYPE;
     if (coord_update_applies(&c->mine, put)) {
+        if (job->heard != HEARD_PRIMARY && coord_update_keeps_old_value(c, put)) {
+            coord_answer_put(c, job->asker, &COORD_UNPROVEN);
+            return 1;
+        }
         *update = (struct coord_update){0};
         job->update = update;
         if (job->is_paged &&
@@ -327,7 +332,7 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     job->write.sibling_limit = c->conf.sibling_limit;
     job->write.sibling_bytes = LIMIT_SIBLING_BYTES;
     rc = apply(c, job);
-    if (rc == COORD_NOT_REMOVED && job->unproven) {
+    if (rc == COORD_NOT_REMOVED && job->heard == HEARD_NO_COPY) {
         coord_answer_put(c, job->asker, &COORD_UNPROVEN);
         return 1;
     }
@@ -520,7 +525,8 @@ int coord_put_here(struct coord *c, const struct asker *asker, const struct plac
 {
     if ((put->flags & PUT_READ_FIRST) == 0) {
         bool waits = c->cold.ordered > 0 && coord_cold_has_write(c, &place->pos);
-        int rc = waits ? WAIT_EARLIER_WRITE : coord_put_after_read(c, asker, place, put, 0, false);
+        int rc = waits ? WAIT_EARLIER_WRITE
+                       : coord_put_after_read(c, asker, place, put, 0, HEARD_PRIMARY);
 
         return wait_is_needed(rc) ? coord_cold_put(c, rc, asker, place, put) : rc;
     }
@@ -612,14 +618,14 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
 }
 
 int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
-                         const struct msg_PUT *put, uint64_t confirmed, bool unproven)
+                         const struct msg_PUT *put, uint64_t confirmed, enum coord_heard heard)
 {
     struct job job = {.asker = asker,
                       .place = place,
                       .put = put,
                       .acks = is_synced(place, put) ? &c->syncs : &c->acks,
                       .confirmed = confirmed,
-                      .unproven = unproven};
+                      .heard = heard};
     struct coord_update update;
     int rc = carry_out(c, &job, &update);
 

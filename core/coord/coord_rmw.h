@@ -41,7 +41,8 @@ void coord_rmw_read_done(struct coord *c, uint64_t id, const struct coord_reply 
 /* The request is due: carry out its write, or answer why not. */
 void coord_rmw_continue(struct coord *c, struct request *r);
 
-/* Fallbacks that never had the key cannot tell that there is nothing to delete or to expire. */
+/* Fallbacks that never had the key cannot tell that there is nothing to delete or to expire. Nor can they tell that an
+ * old value still exists. */
 #define COORD_UNPROVEN                                                                             \
     ((struct coord_reply){.status = -ERR_NOPRIMARIES, .need = 1, .flags = PUT_UNHEARD})
 

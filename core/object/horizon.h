@@ -67,14 +67,18 @@ static inline uint64_t horizon_late_after(uint64_t hint_age_ms)
     return hint_age_ms + (hint_age_ms < HORIZON_SLACK_MS ? hint_age_ms : HORIZON_SLACK_MS);
 }
 
+/* The slack that horizon_late_after() has added. */
+static inline uint64_t horizon_slack(uint64_t late_after_ms)
+{
+    return late_after_ms / 2 < HORIZON_SLACK_MS ? late_after_ms / 2 : HORIZON_SLACK_MS;
+}
+
 /* A horizon is never so late by the clock that it was set by, nor by one that differs by the slack: has the clock been
  * wrong, it says nothing. late_after_ms: horizon_late_after(). Returns what may be believed. */
 static inline uint64_t horizon_believed(uint64_t horizon_ms, uint64_t late_after_ms,
                                         uint64_t now_ms)
 {
-    uint64_t slack_ms = late_after_ms / 2 < HORIZON_SLACK_MS ? late_after_ms / 2 : HORIZON_SLACK_MS;
-
-    return horizon_ms + late_after_ms > now_ms + slack_ms ? 0 : horizon_ms;
+    return horizon_ms + late_after_ms > now_ms + horizon_slack(late_after_ms) ? 0 : horizon_ms;
 }
 
 /* Have all other primaries agreed as of later than late_ms + slack (a member that is not in touch has not), so

@@ -167,6 +167,7 @@ READ_AWAITS_LAGGING 6 --scene lagging-third : waits for the repair of a lagging 
 REPAIR_AWAITS_STALE 6 --scene lost-pages : keeps a version that nobody can repair
 PURGE_UNGUARDED 12 --scene purged-at-fallback : a purged member has come back
 INCOMPLETE_NEVER_STALE 6 --scene lone-fallback : a returning fallback answers before anti-entropy
+OLD_COPY_UPDATED 6 --scene old-copy : fallbacks update a copy that is older than hint_age
 PULL_IGNORES_RESET 20 --scene reset-pull : a pull still waits
 CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script

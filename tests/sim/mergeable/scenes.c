@@ -535,6 +535,28 @@ static void play_purged_pages(struct sim *s)
     expect_no_purged_member(s, SECOND);
 }
 
+/* The primaries may have removed members of that copy, and pruned the removals. */
+static void play_old_copy(struct sim *s)
+{
+    struct model_request request = {1, {{.op = MODEL_ASSIGN, .type = MERGEABLE_HASH, .member = 1}}};
+
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK) | PLACE(LAST_FALLBACK));
+    run_command(s, FIRST, MODEL_INCREMENT, 0);
+    run_only(s, PLACE(FALLBACK) | PLACE(LAST_FALLBACK));
+    run_command(s, FALLBACK, MODEL_ASSIGN, LAST_MEMBER);
+    pass_time(s, MS(s->hint_age_ms));
+    client_check_attempt(s, history_add_write(s, KEY, request), node_of(s, FALLBACK));
+    const struct request *update = s->request[s->request_count - 1];
+
+    client_check_wait(s);
+    if (update->status != -ERR_NOPRIMARIES)
+        sim_fail(s, "fallbacks update a copy that is older than hint_age");
+    run_only(s, ALL_NODES);
+    pass_time(s, LONG_US);
+    run_command(s, FALLBACK, MODEL_ASSIGN, 1);
+    expect_member(s, FIRST, 3, LAST_MEMBER);
+}
+
 static const struct scene {
     const char *name;
     void (*play)(struct sim *s);
@@ -565,6 +587,7 @@ static const struct scene {
     {"lone-fallback", play_lone_fallback, 3, false, 4000, 96},
     {"stale-hints", play_stale_hints, 3, false, 60000, 96},
     {"late-refusal", play_late_refusal, 3, false, 60000, 48},
+    {"old-copy", play_old_copy, 3, false, 4000, 96},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 
