@@ -168,7 +168,8 @@ static void check_punctual(struct sim *s, const struct request *r)
     const struct node *node = &s->node[r->node];
     uint64_t slack = MS(60) + node->slow_us;
     /* A write does not time out while a job of its key makes progress. No job on so few members outlasts a timeout. */
-    uint64_t since_us = max_u64(r->accepted_at, r->is_write ? pages_last_put_us(s, r->key) : 0);
+    uint64_t progress_us = max_u64(pages_last_put_us(s, r->key), s->key[r->key].job_ran_at);
+    uint64_t since_us = max_u64(r->accepted_at, r->is_write ? progress_us : 0);
     bool late =
         node->thawed_at <= r->accepted_at && s->now > r->accepted_at + r->timeout_us + slack;
 

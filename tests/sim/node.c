@@ -8,7 +8,7 @@
 #include "base/hash.h"
 #include "core/coord/coord_delta.h"
 #include "core/coord/ship_gaps.h"
-#include "core/large/large.h"
+#include "core/large/large_impl.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 
@@ -363,6 +363,20 @@ static void tick(struct sim *s, const struct event *e)
     worker_turn(w);
 }
 
+/* An update can make progress without storing a page: it may only read, or be a script. */
+static void note_jobs(struct worker *w)
+{
+    struct sim *s = w->sim;
+    const struct large *l = coord_large(w->coord);
+
+    for (unsigned key = 0; l->jobs.updates > 0 && key < s->keys; key++) {
+        const struct large_key *k = large_find(l, &s->key[key].position);
+
+        if (k != NULL && k->update != NULL)
+            s->key[key].job_ran_at = s->now;
+    }
+}
+
 void worker_turn(struct worker *w)
 {
     struct sim *s = w->sim;
@@ -370,6 +384,7 @@ void worker_turn(struct worker *w)
     if (w->must_scrub)
         large_scrub_pages(coord_large(w->coord));
     w->must_scrub = false;
+    note_jobs(w);
     uint64_t next = coord_tick(w->coord, s->now, node_wall_ms(s, w->node));
 
     if (next <= s->now)

@@ -444,6 +444,7 @@ struct key {
     uint64_t items;                     /* of a cart: so far handed out */
     bool forgetful;                     /* a crash may have cost hints that were owed */
     uint64_t coordinated_at[SIM_NODES]; /* last write */
+    uint64_t job_ran_at;                /* the last turn of a worker with a paused update */
     struct bits buried;                 /* deletes that were purged, and all that they supersede */
     struct bits collected;              /* deletes superseded unseen, where siblings piled up */
     struct bits stranded;               /* see oracle_stranded() */
