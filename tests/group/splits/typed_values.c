@@ -189,7 +189,10 @@ void typed_run(uint64_t ms)
 
 bool typed_await(const struct direct *d)
 {
-    for (uint32_t ms = 0; ms < PATIENCE_MS && !d->ended; ms++)
+    /* With tiny slices, a large reply takes many round trips between the data centres. */
+    uint32_t patience_ms = world.chaos || typed.writes ? PATIENCE_MS : 10 * PATIENCE_MS;
+
+    for (uint32_t ms = 0; ms < patience_ms && !d->ended; ms++)
         typed_run(1);
     return has_succeeded(d);
 }
