@@ -42,6 +42,15 @@ static void set_goal(struct data_txn *txn, struct shard_txn *t, struct data_spli
                             VARINT_RECORD_BYTES(data_split_goal, &goal));
 }
 
+/* A forced recovery of shard 0 can forget attempts. If their shards return, they must not supersede those of a later
+ * attempt. So each era of shard 0 has attempts of its own. Attempts are few: the first three eras have eight, and later
+ * ones have one. */
+static uint64_t first_attempt_of(uint64_t era)
+{
+    ASSERT(era > 0);
+    return group_min(era, SHARD_ATTEMPTS_MOST / 2) + 7 * group_min(era - 1, 3);
+}
+
 /* A forced recovery can leave shards behind the others. The split waits for their repair. Before PROTOCOL_SHARD_RECOVERY
  * there is none, and the doublings begin with those shards. */
 void shard_split_run_plan(struct shard_txn *t, struct data_txn *txn)
@@ -67,9 +76,7 @@ void shard_split_run_plan(struct shard_txn *t, struct data_txn *txn)
     }
     split->open_bits = (uint8_t)t->bits;
     split->bits = (uint8_t)(least_bits + 1);
-    /* A forced recovery of shard 0 can forget attempts. If their shards return, they must not supersede those of a
-     * later attempt. So an attempt is at least shard 0's era. */
-    uint64_t least_attempt = group_min(first->era, SHARD_ATTEMPTS_MOST / 2);
+    uint64_t least_attempt = first_attempt_of(first->era);
 
     f->owns_attempt =
         t->bits < split->goal.bits && (f->needs_attempt || first->attempt < least_attempt);
