@@ -129,6 +129,15 @@ static void send_append(struct raft *r, struct raft_peer *p, struct slice entrie
         p->retry_due_ms = r->now_ms + raft_timing_retry_ms(r, p->remote ? p->round_trip_ms : 0);
 }
 
+/* Until the leader's first entry is committed, a learner gets only committed entries. Otherwise it could survive with the
+ * best log. It cannot stand, and would refuse its vote to a candidate that has its uncommitted promotion. */
+static uint64_t last_to_send(const struct raft *r, const struct raft_peer *p)
+{
+    bool waits = p->member.learner && r->commit < r->leader.first_index;
+
+    return waits && !RAFT_BUG(LEARNER_AHEAD_OF_VOTERS) ? r->commit : r->last.index;
+}
+
 /* Returns false if the host has none of the next entries in memory. */
 static bool send_batch(struct raft *r, struct raft_peer *p)
 {
@@ -137,7 +146,7 @@ static bool send_batch(struct raft *r, struct raft_peer *p)
     struct raft_entry entry;
 
     ASSERT(index > r->base.index && index <= r->last.index);
-    for (; index <= r->last.index && len < r->options.batch_bytes; index++) {
+    for (; index <= last_to_send(r, p) && len < r->options.batch_bytes; index++) {
         if (r->host.entry_at(r->host.context, index, &entry) != 0)
             break;
         INVARIANT(entry.index == index && entry.data.len <= r->options.entry_bytes);
@@ -166,7 +175,7 @@ static bool window_is_open(const struct raft *r, const struct raft_peer *p)
 
 static bool may_send_entries(const struct raft *r, const struct raft_peer *p)
 {
-    return !p->probing && p->next <= r->last.index && r->now_ms >= p->paused_until_ms &&
+    return !p->probing && p->next <= last_to_send(r, p) && r->now_ms >= p->paused_until_ms &&
            window_is_open(r, p);
 }
 
