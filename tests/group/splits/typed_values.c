@@ -9,7 +9,8 @@
 #define VERSIONS     12
 #define EXPIRY       "1900000000000"
 #define FILLER_BYTES 30000
-#define PATIENCE_MS  3000 /* a worker that was killed never replies */
+#define PATIENCE_MS  3000       /* a worker that was killed never replies */
+#define REPLY_BYTES  (1u << 20) /* no page of a backup is larger here */
 
 struct typed typed;
 
@@ -189,8 +190,12 @@ void typed_run(uint64_t ms)
 
 bool typed_await(const struct direct *d)
 {
-    /* With tiny slices, a large reply takes many round trips between the data centres. */
-    uint32_t patience_ms = world.chaos || typed.writes ? PATIENCE_MS : 10 * PATIENCE_MS;
+    uint64_t patience_ms = PATIENCE_MS;
+
+    /* Flow control may let only one slice of a reply travel in each round trip. */
+    if (!world.chaos && !typed.writes && world.profile.slice_bytes > 0)
+        patience_ms +=
+            REPLY_BYTES / world.profile.slice_bytes * (world.distance_ms + world.round_trip_ms + 2);
 
     for (uint32_t ms = 0; ms < patience_ms && !d->ended; ms++)
         typed_run(1);
