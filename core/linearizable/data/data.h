@@ -158,6 +158,8 @@ struct data_txn {
     /* The transaction has advanced an import, so the error of any command fails all of it. */
     bool imports;
 
+    bool skips_due; /* a step of expiry has skipped a locked key */
+
     /* Private. */
     bool guarded;   /* see data_shard.h */
     bool logs_time; /* it has hidden expired fields, so it saves the state even without a change */

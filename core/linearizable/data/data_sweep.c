@@ -97,6 +97,7 @@ uint64_t data_sweep_expiry(struct data_txn *txn, uint32_t most, data_sweep_field
             from.len = 0;
             data_row_add_bytes(&from, row.key);
             data_row_add_number(&from, 0, 1);
+            txn->skips_due = true;
             skipped++;
             done++;
         } else {

@@ -94,9 +94,10 @@ static bool is_ahead(const struct group_batch *b, uint64_t time_ms)
     return time_ms > b->time_ms + GROUP_TIME_SLACK_MS;
 }
 
-enum rewind_step { REWIND_DONE, REWIND_MORE, REWIND_FETCHING, REWIND_FAILED };
+enum rewind_step { REWIND_DONE, REWIND_MORE, REWIND_FETCHING, REWIND_POSTPONED };
 
-/* The keys that have expired by the database's time are deleted first, because a client may have seen them as gone. */
+/* The keys and fields that have expired by the database's time are deleted first, because a client may have seen them as
+ * gone. */
 static enum rewind_step rewind_step(struct group_batch *b)
 {
     ASSERT(b->set->protocol >= PROTOCOL_GROUP_TIME && is_ahead(b, b->lead->latest_time_ms));
@@ -106,12 +107,15 @@ static enum rewind_step rewind_step(struct group_batch *b)
     uint64_t expiry_ms = ahead ? expire_step(&txn, most) : 0;
     bool more = expiry_ms != 0 && expiry_ms <= txn.state.time_ms;
 
-    if (ahead && !more)
+    if (ahead && !more && !txn.skips_due)
         data_rewind_time(&txn);
     if (!end_step(b, GROUP_JOB_STATE, &txn))
-        return txn.error == -ERR_COLD || txn.error == -ERR_AGAIN ? REWIND_FETCHING : REWIND_FAILED;
+        return txn.error == -ERR_COLD || txn.error == -ERR_AGAIN ? REWIND_FETCHING
+                                                                 : REWIND_POSTPONED;
     if (more)
         return REWIND_MORE;
+    if (txn.skips_due)
+        return REWIND_POSTPONED;
     if (ahead)
         b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_REWOUND);
     b->lead->latest_time_ms = txn.state.time_ms;
@@ -134,8 +138,9 @@ bool group_sweep_rewind(struct group_batch *b)
          result == REWIND_MORE && step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes;
          step++)
         result = rewind_step(b);
-    /* A disk that has no room for the step must not stop the reads. The next batch tries again. */
-    if (result == REWIND_DONE || result == REWIND_FAILED)
+    /* A disk that has no room for the step must not stop the reads, and only a request can release a locked key. The next
+     * batch tries again. */
+    if (result == REWIND_DONE || result == REWIND_POSTPONED)
         return true;
     if (result == REWIND_FETCHING)
         l->retry_ms = b->set->now_ms + REWIND_FETCH_MS;
