@@ -23,7 +23,7 @@ MERGE_OVERWRITES 6 : write .* was acknowledged with .* durable copies instead of
 FALLBACK_NOT_READ 40 : request .* failed with .* \(need .* got .*\) although .* nodes, .* of them primaries, were there for it
 RETRY_TWICE 40 : an object has write .*, and has forgotten its request
 HINT_FORGOTTEN 60 : replicas 0 and .* differ after
-FALLBACK_HINT_FORGOTTEN 200 : node .* removes its hint for node .*, which does not have the object
+FALLBACK_HINT_FORGOTTEN 200@250 : node .* removes its hint for node .*, which does not have the object
 HINT_BEFORE_ACK 6 : node .* removes its hint for node .*, which does not have the object
 LATE_NOT_REPAIRED 40 : replicas 0 and .* differ after
 NEVER_REPAIRED 40 : replicas 0 and .* differ after
@@ -77,7 +77,7 @@ TAKEN_FROM_OPEN 40 --repair : node .* agrees with node .* as of a time when that
 EXCUSED_COUNTS 150 --ring : node .* reads a list in which only .* of .* have write
 KEPT_NOT_SURE rare --ring : reads a list in which only|a strict read does not see
 EXCUSED_TOO_MANY 300 --ring : node .* reads a list in which only .* of .* have write
-ENTRUSTED_WITHOUT_HINT 60 --ring : node .* removes its hint for node .*, which does not have the object
+ENTRUSTED_WITHOUT_HINT 60@100 --ring : node .* removes its hint for node .*, which does not have the object
 AGREED_WITH_GIVER 6 --scene former-owner : node .* agrees with node .*, which does not have what it has
 SHORT_LISTS_IGNORED rare --ring : reads a list in which only|a strict read does not see
 YOUNGER_IS_DEAD 6 --repair : write .*, which a fallback has kept for long, is not at node
