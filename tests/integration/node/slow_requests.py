@@ -111,7 +111,7 @@ def the_commands_of_a_transaction_have_their_own_times():
 @case
 def a_long_call_among_short_ones_is_logged():
     for database in (AVAILABLE, WHOLE):
-        for first in range(0, 9000, 3000):
+        for first in range(0, 60000, 3000):
             cluster.retry(1, database, "ZADD", "large", *(word for i in range(first, first + 3000) for word in (-i, i)))
         with connect(1, database) as client:
             reset(client)
