@@ -232,20 +232,20 @@ static void drill_serving(void)
     fail("progress: the healed group does not answer both reads and writes");
 }
 
-static bool no_disk_counts_as_slow(void)
+static bool has_recovered(void)
 {
     FOR_NODES (n)
         if (n->raft != NULL && raft_timing_disk_is_slow(n->raft))
             return false;
-    return true;
+    return converged();
 }
 
 static void drill_idle(void)
 {
     world.clients = false;
     run_for(2000);
-    /* Seconds after a stall, a replica probes its disk, and reports that it is fast again. */
-    if (!no_disk_counts_as_slow() && run_until(no_disk_counts_as_slow, HEALING_MS))
+    /* A stall or a freeze can outlast the healing. Seconds later, its replica reports a fast disk, or takes the lead back. */
+    if (!has_recovered() && run_until(has_recovered, HEALING_MS))
         run_for(2000);
     uint64_t messages = world.messages;
 
