@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "core/coord/coord_delta.h"
+#include "core/coord/coord_event.h"
 #include "core/coord/ship_gaps.h"
 #include "core/large/large_impl.h"
 #include "tests/sim/mergeable/relaxed.h"
@@ -157,6 +158,14 @@ static int host_drop(void *arg, uint32_t partition, const struct position *pos, 
     if (!pages_were_damaged(w->sim, w->node, key_at(w->sim, pos)))
         check_drop(w->sim, w->node, key_at(w->sim, pos));
     return disk_drop(w, key_at(w->sim, pos), lsn);
+}
+
+static void host_count(void *arg, int event, uint64_t n)
+{
+    const struct worker *w = arg;
+
+    if (event == COORD_DUPLICATE_VOID)
+        w->sim->net.voided_duplicates += n;
 }
 
 static void host_late(void *arg, uint32_t partition)
@@ -564,6 +573,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
                               .standing = host_standing,
                               .drop = host_drop,
                               .late = host_late,
+                              .count = host_count,
                               .reply = host_reply};
     struct handoff_host handoff_host = {.arg = w,
                                         .send = handoff_send,

@@ -356,6 +356,7 @@ struct net {
     uint64_t lost_at[SIM_KEYS];        /* when a message about that key was last lost */
     uint64_t pages_lost_at[SIM_KEYS];  /* likewise, of a pull of that key */
     uint64_t messages, repairs, evicted_repairs, forwarded_reads;
+    uint64_t voided_duplicates;    /* siblings that a receipt has removed */
     uint64_t forwarded[SIM_NODES]; /* writes, by whom they were sent to */
 };
 
