@@ -3,13 +3,14 @@ the link between the bridges down, or that of a node. Needs root; namespaces and
 import atexit
 import contextlib
 import ctypes
+import json
 import os
 import shutil
 import subprocess
 import tempfile
 
 import lib_node
-from lib import Redis, eventually
+from lib import BUILD, Redis, eventually
 
 NODES = 4
 PASSWORD = "cart-password"
@@ -147,3 +148,18 @@ def start(cluster=""):
 def together(nodes):
     infos = [node.info() for node in nodes.values()]
     return all(i.get("ring_ready") == "1" and i.get("ring_members_alive") == str(NODES) for i in infos)
+
+
+def total(name, nodes):
+    """The sum of a counter over the workers of these nodes."""
+    dumps = (subprocess.check_output([os.path.join(BUILD, "clockwise-shmdump"), node.run_dir, "--json"])
+             for node in nodes)
+    return sum(worker["counters"][name] for dump in dumps for worker in json.loads(dump)["workers"])
+
+
+def cut(net, nodes):
+    """Part the halves. A suspect node still gets writes while its connection lasts, and their outcome is unknown."""
+    net.link("down")
+    eventually("both sides know", lambda: all(node.info().get("ring_members_alive") == "2" for node in nodes.values()))
+    eventually("no write waits in an old connection",
+               lambda: total("peer_links_ready", nodes.values()) == 2 * len(nodes))

@@ -5,7 +5,7 @@ import time
 from typing import Any
 
 from lib import Redis, case, equal, eventually, finish, skip
-from lib_net import possible, start, together
+from lib_net import cut, possible, start, together
 from lib_paged import PAGED, Command, await_agreement, await_replies, fill, run
 
 FAR = 4 * 10**9
@@ -58,8 +58,7 @@ def both_sides_take_writes() -> None:
         fill(clients[1], kind, key)
         run(clients[1], *commands(key, FIRST[kind]))
     await_agreement(clients[1], *ROWS)
-    net.link("down")
-    eventually("both sides know", lambda: all(node.info().get("ring_members_alive") == "2" for node in nodes.values()))
+    cut(net, nodes)
     for key, (_, earlier, later, *_) in ROWS.items():
         run(clients[1], *commands(key, earlier))
         time.sleep(0.005)  # for the order of the timestamps

@@ -1,14 +1,12 @@
 #!/usr/bin/env python3
 """Hinted handoff and shipping over links of 1 Mbit/s, on which an object takes longer than their timeouts. Needs
 root."""
-import json
-import os
 import random
 import subprocess
 
-from lib import BUILD, Cluster, case, equal, eventually, finish, skip
+from lib import Cluster, case, equal, eventually, finish, skip
 from lib_failover import counter
-from lib_net import TAG, inside, ip, possible, start
+from lib_net import TAG, cut, inside, ip, possible, start, total
 from lib_paged import OPTIONS, await_agreement, configure, fill, primaries
 
 if why_not := possible():
@@ -25,40 +23,28 @@ def limit(namespace: str, device: str, rate: str) -> None:
                     "16kb", "latency", "300ms"], check=True)
 
 
-def total(name: str, *numbers: int) -> int:
-    dumps = (subprocess.check_output([os.path.join(BUILD, "clockwise-shmdump"), nodes[k].run_dir, "--json"])
-             for k in numbers)
-    return sum(worker["counters"][name] for dump in dumps for worker in json.loads(dump)["workers"])
-
-
 def keys_of(*numbers: int) -> list[str]:
     with nodes[1].connect() as r:
         return [key for key in map(str, range(100)) if set(primaries(r, key)) >= set(numbers)]
 
 
-def cut() -> None:
-    net.link("down")
-    eventually("both sides know", lambda: all(node.info().get("ring_members_alive") == "2" for node in nodes.values()))
-    eventually("no write waits in an old connection", lambda: total("peer_links_ready", *nodes) == 2 * len(nodes))
-
-
 def heal() -> int:
     """Returns the bytes that have crossed until all hints are delivered. The receivers count them, because packet loss
     breaks some connections, and what their sockets had buffered never crosses."""
-    eventually("there are hints", lambda: total("hints_pending", *nodes) > 0)
-    before = total("peer_bytes_in", *nodes)
+    eventually("there are hints", lambda: total("hints_pending", nodes.values()) > 0)
+    before = total("peer_bytes_in", nodes.values())
     for device in ("xa", "xb"):
         limit(net.hub, device, "1mbit")
     net.link("up")
-    eventually("the hints are delivered", lambda: total("hints_pending", *nodes) == 0, SECONDS)
-    return total("peer_bytes_in", *nodes) - before
+    eventually("the hints are delivered", lambda: total("hints_pending", nodes.values()) == 0, SECONDS)
+    return total("peer_bytes_in", nodes.values()) - before
 
 
 @case
 def large_values_cross_about_once_in_both_directions() -> None:
     sizes = [600_000, 100_000, 300_000, *[20_000] * 10]
     sides = {1: keys_of(1, 2)[:len(sizes)], 3: keys_of(3, 4)[:len(sizes)]}
-    cut()
+    cut(net, nodes)
     for k, keys in sides.items():
         for key, size in zip(keys, sizes):
             nodes[k]("SET", key, dice.randbytes(size))
@@ -75,9 +61,9 @@ def a_large_patch_is_delivered() -> None:
         limit(net.hub, device, "1gbit")
     fill(r, "HSET", key, 66_000)  # too many for a fallback
     await_agreement(r, key)
-    cut()
+    cut(net, nodes)
     r("HSET", key, "large", value)
-    eventually("the fallback has a patch", lambda: total("collection_patches_sent", 1) > 0)
+    eventually("the fallback has a patch", lambda: total("collection_patches_sent", [nodes[1]]) > 0)
     sent = heal()
     # Two primaries pull the page, and the patch is sent again after that.
     assert sent < 6 * len(value), sent
