@@ -390,8 +390,10 @@ void worker_turn(struct worker *w)
 {
     struct sim *s = w->sim;
 
-    if (w->must_scrub)
+    if (w->must_scrub) {
         large_scrub_pages(coord_large(w->coord));
+        pages_repair_roots(w);
+    }
     w->must_scrub = false;
     note_jobs(w);
     uint64_t next = coord_tick(w->coord, s->now, node_wall_ms(s, w->node));

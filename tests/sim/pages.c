@@ -118,7 +118,7 @@ struct traversal {
     const struct disk_pages *all;
     unsigned node;
     const struct disk_page *wanted;
-    bool has_trees, found, incomplete;
+    bool has_trees, found, incomplete, lacks_root;
 };
 
 /* NOLINTNEXTLINE(misc-no-recursion): the level falls with each call */
@@ -149,8 +149,12 @@ static struct traversal traverse(struct sim *s, unsigned node, unsigned key,
     ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
     ASSERT(object_mergeable_trees(&o, &roots, &edit_bytes) == 0);
     t.has_trees = buf_len(&roots) > 0;
-    for (size_t at = 0; at < buf_len(&roots); at += PAGE_ID_BYTES)
-        traverse_page(&t, find(t.all, buf_head(&roots) + at));
+    for (size_t at = 0; at < buf_len(&roots); at += PAGE_ID_BYTES) {
+        struct disk_page *root = find(t.all, buf_head(&roots) + at);
+
+        t.lacks_root |= !is_at(root, node);
+        traverse_page(&t, root);
+    }
     return t;
 }
 
@@ -331,6 +335,16 @@ bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key)
 bool pages_are_missing(struct sim *s, unsigned node, unsigned key)
 {
     return pages_were_damaged(s, node, key) && traverse(s, node, key, NULL).incomplete;
+}
+
+void pages_repair_roots(struct worker *w)
+{
+    struct sim *s = w->sim;
+
+    for (unsigned k = 0; k < s->keys; k++)
+        if (w == &s->node[w->node].worker[worker_of_key(s, w->node, k)] &&
+            pages_were_damaged(s, w->node, k) && traverse(s, w->node, k, NULL).lacks_root)
+            large_repair_pages(coord_large(w->coord), &s->key[k].position);
 }
 
 uint64_t pages_last_put_us(const struct sim *s, unsigned key)

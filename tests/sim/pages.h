@@ -34,6 +34,8 @@ bool pages_damage(struct sim *s, unsigned node, unsigned key);
 bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key);
 /* Does the node's object reach a page that it has lost? */
 bool pages_are_missing(struct sim *s, unsigned node, unsigned key);
+/* Start the repair of each key that lacks a root page, as workers/replica/root_check.h does after damage. */
+void pages_repair_roots(struct worker *w);
 uint64_t pages_last_put_us(const struct sim *s, unsigned key);
 
 /* Checks. */

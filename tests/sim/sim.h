@@ -259,7 +259,7 @@ struct worker {
     uint64_t warm_until, handoff_fetch_until; /* see cold.c */
     struct journal journal;
     bool tail_lost;     /* by a power cut; its vnodes need new ids */
-    bool must_scrub;    /* its next turn calls large_scrub_pages() */
+    bool must_scrub;    /* its next turn scrubs the pages and checks the roots */
     struct blob *lent;  /* what the last load lent out */
     uint64_t durable;   /* LSN */
     uint64_t tick_at;   /* a tick is queued for then; UINT64_MAX: none */
