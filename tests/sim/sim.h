@@ -517,6 +517,9 @@ void oracle_worker_gone(struct sim *s, const struct worker *w);
 void oracle_tail_lost(struct sim *s, const struct worker *w);
 /* The node's copy of the key is gone or damaged. */
 void oracle_copy_lost(struct sim *s, unsigned node, unsigned key);
+/* A node that is no longer a primary of the key holds back no watermark, and the ring change had to copy only its acknowledged
+ * writes. This does nothing for a primary. */
+void oracle_note_former_primary(struct sim *s, unsigned node, unsigned key);
 /* The node's disk is now empty, or an old copy. */
 void oracle_disk_replaced(struct sim *s, unsigned node);
 void oracle_message_sent(struct sim *s, const struct worker *from, const struct msg *m);

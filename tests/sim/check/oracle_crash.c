@@ -35,6 +35,18 @@ void oracle_copy_lost(struct sim *s, unsigned node, unsigned k)
         remove_holder(&s->key[k].event[e], node);
 }
 
+void oracle_note_former_primary(struct sim *s, unsigned node, unsigned k)
+{
+    const struct ring_walk *walk = &s->node[node].index.walk[s->key[k].partition];
+
+    for (unsigned i = 0; i < node_primaries(s, node, k); i++)
+        if (node_at(s, node, walk->member[i]) == node)
+            return;
+    for (unsigned e = 0; e < s->key[k].event_count; e++)
+        if (!s->write[s->key[k].event[e].write].acked)
+            remove_holder(&s->key[k].event[e], node);
+}
+
 void oracle_disk_replaced(struct sim *s, unsigned node)
 {
     for (unsigned k = 0; k < s->keys; k++)
