@@ -29,6 +29,7 @@
     X(AT_LIMIT, "failed requests", "a queue was full, or the key had too many siblings")           \
     X(FUTURE_HINT, "stalled handoffs", "the data has arrived, but its hint is from a clock ahead") \
     X(EVICTED_REPAIR, "read repairs", "a refused delta's object had left the reader's cache")      \
+    X(STALLED_REPAIR, "read repairs", "a pull of their key had lost a message")                    \
     X(VOIDED_REPAIR, "rounds of reads", "repeated, because a receipt had removed a duplicate")     \
     X(DAMAGED_REPAIR, "repairs", "a disk lost the record or a page meanwhile")                     \
     X(NO_PAGES, "blocking reads", "fewer than R replicas could store the pages")                   \

@@ -347,6 +347,13 @@ void pages_repair_roots(struct worker *w)
             large_repair_pages(coord_large(w->coord), &s->key[k].position);
 }
 
+bool pages_pull_stalled_since(const struct sim *s, unsigned key, uint64_t since)
+{
+    uint64_t lost_at = s->net.pages_lost_at[key];
+
+    return lost_at != 0 && lost_at + 4 * MS(s->conf.timeout_ms) >= since;
+}
+
 uint64_t pages_last_put_us(const struct sim *s, unsigned key)
 {
     return s->key[key].pages != NULL ? s->key[key].pages->put_us : 0;

@@ -36,6 +36,8 @@ bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key);
 bool pages_are_missing(struct sim *s, unsigned node, unsigned key);
 /* Start the repair of each key that lacks a root page, as workers/replica/root_check.h does after damage. */
 void pages_repair_roots(struct worker *w);
+/* A pull that has lost a message holds up its key until its timeout. May one have done so since then? */
+bool pages_pull_stalled_since(const struct sim *s, unsigned key, uint64_t since);
 uint64_t pages_last_put_us(const struct sim *s, unsigned key);
 
 /* Checks. */

@@ -68,14 +68,6 @@ static bool is_asked(const struct sim *s, unsigned node, const struct request *r
     return asked || (primary && node == r->node && !forwarded);
 }
 
-/* A pull that has lost a message holds up its key until its timeout. */
-static bool has_met_stalled_pull(const struct sim *s, const struct request *r)
-{
-    uint64_t lost_at = s->net.pages_lost_at[r->key];
-
-    return lost_at != 0 && lost_at + 4 * MS(s->conf.timeout_ms) >= r->accepted_at;
-}
-
 /* Has one of these nodes refused a version of the key for lack of its pages? */
 static bool has_marker(const struct sim *s, unsigned key, uint32_t nodes)
 {
@@ -245,7 +237,7 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         !excuse_if(EXCUSE_NO_PRIMARY, primaries == 0 && needs_primary(s, r, reply->status, well)) &&
         !excuse_if(EXCUSE_AT_LIMIT, reply->status == -ERR_BUSY || reply->status == -ERR_SIBLINGS) &&
         !excuse_if(EXCUSE_LOST_MESSAGE, s->net.lost_at[r->key] >= r->accepted_at) &&
-        !excuse_if(EXCUSE_STALLED_PULL, has_met_stalled_pull(s, r)) &&
+        !excuse_if(EXCUSE_STALLED_PULL, pages_pull_stalled_since(s, r->key, r->accepted_at)) &&
         !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r) && lacks_owner(s, r, well)) &&
         !excuse_if(EXCUSE_OVERTAKEN_RING, has_met_overtaken_change(s, r, well)) &&
         !excuse_if(EXCUSE_OLDER_RING, has_newer_fallback(s, r, well)) &&

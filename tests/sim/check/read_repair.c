@@ -70,9 +70,11 @@ static void check_repaired(struct sim *s, const struct event *e)
     if (well && !oracle_is_away(s, stale->replica, stale->key) &&
         !check_buried(s, stale->key, stale->whole)) {
         bool missed = !oracle_covers(s, stale->key, stale->whole, image->object[stale->key]);
+        bool stalled = pages_pull_stalled_since(s, stale->key, stale->found_at);
 
         if (!excuse_if(EXCUSE_DAMAGED_REPAIR, missed && damaged) &&
-            !excuse_if(EXCUSE_EVICTED_REPAIR, missed && stale->evicted) && missed)
+            !excuse_if(EXCUSE_EVICTED_REPAIR, missed && stale->evicted) &&
+            !excuse_if(EXCUSE_STALLED_REPAIR, missed && stalled) && missed)
             sim_fail(s, "%s: a read by node %u has found node %u stale and has not repaired it",
                      s->key[stale->key].name, stale->reader, stale->replica);
     }
