@@ -10,6 +10,7 @@
     X(LATE_VALUE, "values", "a sibling came from behind the tombstone horizon")                    \
     X(LATE_WRITE, "acknowledged writes", "lost, because no primary had them within hint_age")      \
     X(LATE_COPY, "missing copies", "no primary had the write within hint_age")                     \
+    X(FORMER_PRIMARY, "dropped copies", "only a former primary had the old, unacknowledged write") \
     X(REMOVED_WRITE, "acknowledged writes", "lost with a force-removed data centre")               \
     X(FALLBACK_WRITE, "acknowledged writes", "left at a fallback, in a run without anti-entropy")  \
     X(WRONG_CLOCK, "siblings", "deleted and purged, but back after a clock had jumped")            \

@@ -271,10 +271,11 @@ void check_drop(struct sim *s, unsigned node, unsigned k)
 {
     const struct blob *b = s->node[node].disk.live.object[k];
 
-    if (k < s->keys)
+    if (k < s->keys && b != NULL && !check_buried(s, k, b)) {
         oracle_note_former_primary(s, node, k);
-    if (k < s->keys && b != NULL && !check_buried(s, k, b))
-        sim_fail(s, "%s: node %u drops as dead what nobody has deleted", s->key[k].name, node);
+        if (!excuse_if(EXCUSE_FORMER_PRIMARY, check_buried(s, k, b)))
+            sim_fail(s, "%s: node %u drops as dead what nobody has deleted", s->key[k].name, node);
+    }
     if (b != NULL && object_open(&opened, slice_of(b->bytes, b->len)) == 0)
         oracle_note_dropped(&opened, NULL);
 }
