@@ -662,6 +662,8 @@ static void commit(struct sim *s, unsigned n)
             continue;
         node_crash(s, victim); /* for good */
         s->removed |= 1u << victim;
+        for (unsigned k = 0; k < s->keys; k++)
+            oracle_copy_lost(s, victim, k);
         node_gossip(s, victim, MEMBER_FAULTY);
         planned.members[victim].state = MEMBER_FAULTY;
     }

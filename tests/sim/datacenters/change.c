@@ -142,6 +142,8 @@ static void kill_node(struct sim *s, unsigned n)
     if (s->node[n].up)
         node_crash(s, n);
     s->removed |= 1u << n;
+    for (unsigned k = 0; k < s->keys; k++)
+        oracle_copy_lost(s, n, k);
     node_gossip(s, n, MEMBER_FAULTY);
 }
 
