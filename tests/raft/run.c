@@ -157,6 +157,26 @@ static bool state_is_lost(const struct node *leader)
     return true;
 }
 
+/* A leader with a damaged state sends no snapshot. Without a majority that its log can reach, it cannot promote a learner either. */
+static bool cannot_hand_over(const struct node *leader)
+{
+    const struct image *own = &leader->disk.cached;
+    const struct raft_config *config = image_config(own);
+    uint32_t reached = 0;
+
+    for (uint32_t i = 0; i < config->count; i++) {
+        const struct node *n = node_of(&config->members[i].node);
+
+        if (config->members[i].learner || !member_intact(&config->members[i], own->era) ||
+            n->disk.cached.last < own->base.point.index)
+            continue;
+        if (!n->state.damaged)
+            return false;
+        reached++;
+    }
+    return reached <= raft_config_voters(config) / 2;
+}
+
 /* Have destroyed disks or states left the newest era unable to continue? */
 static bool needs_administrator(void)
 {
@@ -169,7 +189,8 @@ static bool needs_administrator(void)
     FOR_NODES (n) {
         if (n->raft == NULL || n->disk.durable.era != era)
             continue;
-        if (raft_leading_term(n->raft) != 0 && n->state.damaged && state_is_lost(n))
+        if (raft_leading_term(n->raft) != 0 && n->state.damaged &&
+            (state_is_lost(n) || cannot_hand_over(n)))
             return true;
         majority_lost |= lacks_majority(&n->disk.durable);
         electable |= could_win(n) && !lacks_majority(&n->disk.durable);
