@@ -304,8 +304,9 @@ static bool is_settled(const struct dcs *w, const struct membership *m)
                                   other->datacenters.list_digest != m->datacenters.list_digest))
             return false;
     }
-    return !m->split.checking && (member_datacenter_state(m) == DATACENTER_ACTIVE ||
-                                  member_datacenter_state(m) == DATACENTER_ACTIVE_ALONE);
+    return m->ring.epoch != 0 && !m->split.checking &&
+           (member_datacenter_state(m) == DATACENTER_ACTIVE ||
+            member_datacenter_state(m) == DATACENTER_ACTIVE_ALONE);
 }
 
 bool dcs_are_settled(const struct dcs *w)
