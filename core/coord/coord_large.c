@@ -66,7 +66,7 @@ static int merge(void *arg, uint32_t partition, const struct position *pos, stru
     int rc = coord_merge_in(arg, partition, pos, NULL, object, true, &merged);
 
     *changed = merged.news ? merged.object : slice_of(NULL, 0);
-    return rc;
+    return rc == 0 && merged.dead ? 1 : rc;
 }
 
 /* No request waits for the other replicas, so hints make sure that they get the write. */

@@ -38,7 +38,8 @@ struct large_hooks {
     bool (*notify)(void *arg, uint64_t request, enum large_notice notice);
     /* The vnode's replica state and tombstone horizon. */
     enum standing (*standing)(void *arg, uint32_t partition, uint64_t *horizon_ms);
-    /* Merge a pulled object into the vnode. *changed is the result, or empty if nothing was new. */
+    /* Merge a pulled object into the vnode. *changed is the result, or empty if nothing was new.
+     * Returns 0, a wait_reason, an error, or 1 if the vnode has purged the object and stores nothing. */
     int (*merge)(void *arg, uint32_t partition, const struct position *pos, struct slice object,
                  struct slice *changed);
     /* A job is about to store a write. Keep hints for all other replicas. */

@@ -695,7 +695,7 @@ static int merge(struct large_key *k)
     if (rc == 1)
         rc = l->hooks.merge(l->hooks.arg, k->partition, &k->store.owner, buf_slice(&p->object),
                             &changed);
-    if (rc != 0)
+    if (rc < 0)
         return rc;
     /* The shipped object has not waited for so long, and nobody relays it. */
     if (p->remote && changed.len > 0 && l->now_us - p->began_us >= LARGE_SHIPPING_PATIENCE_US)
@@ -703,6 +703,11 @@ static int merge(struct large_key *k)
     p->answered++;
     p->copied++;
     leave_source(k);
+    /* A waiting write is stored even if its siblings have been purged here, so their pages must stay for it. */
+    if (rc == 1 && !COORD_BUG(PULL_DROPS_PURGED)) {
+        large_renew(k, p->pin, 1000ull * l->env.timeout_ms);
+        k->wakes = true;
+    }
     return 0;
 }
 

@@ -27,7 +27,7 @@ struct replica {
     } pages[PAGES];
     uint32_t page_count, fetched;
     uint32_t notices[LARGE_PROBE + 1];
-    bool request_ended, garbles, cut_off;
+    bool request_ended, garbles, cut_off, has_purged;
     struct msg sent; /* its last unanswered request for pages */
     uint8_t *sent_bytes;
 };
@@ -164,6 +164,8 @@ static int merge(void *arg, uint32_t partition, const struct position *at, struc
                  struct slice *changed)
 {
     (void)partition, (void)at;
+    if (((struct replica *)arg)->has_purged)
+        return 1;
     *changed = object;
     return replace(arg, object);
 }
@@ -459,6 +461,25 @@ static uint32_t lost_keys_after_next_repair(void)
     return count;
 }
 
+static void the_pulled_pages_of_a_purged_key_stay_for_a_waiting_write(void **state)
+{
+    (void)state;
+    b->has_purged = true;
+    await(b, pull(), WAIT_PULL);
+    assert_int_equal(replace(b, buf_slice(&a->object)), 0);
+    expect_member(b, MEMBERS - 1);
+}
+
+static void the_pulled_pages_of_a_purged_key_go_after_the_timeout(void **state)
+{
+    (void)state;
+    b->has_purged = true;
+    await(b, pull(), WAIT_PULL);
+    now_us += 1000000;
+    settle();
+    assert_int_equal(b->page_count, 0);
+}
+
 static void a_key_is_lost_only_while_no_replica_has_its_page(void **state)
 {
     (void)state;
@@ -560,6 +581,8 @@ int main(void)
         TEST(a_wide_remote_window_admits_more_pulls_and_leaves_room_for_clients),
         TEST(a_garbled_page_fails_the_pull_and_is_not_stored),
         TEST(a_repair_fetches_the_page_that_the_disk_has_damaged),
+        TEST(the_pulled_pages_of_a_purged_key_stay_for_a_waiting_write),
+        TEST(the_pulled_pages_of_a_purged_key_go_after_the_timeout),
         TEST(a_key_is_lost_only_while_no_replica_has_its_page),
         TEST(deleting_a_lost_key_ends_its_report_at_once),
         TEST(the_pages_of_a_deleted_key_stay_until_its_pin_ends),
