@@ -74,6 +74,8 @@ static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracin
     printf("trace hash %016lx\n", hash);
     printf("excused %lu of %lu runs, in %lu seeds: no progress, because all copies were lost\n",
            world.totals.unrecoverable, passed + failed, world.totals.unrecoverable);
+    printf("excused %lu of %lu runs, in %lu seeds: a damaged leader could not hand over\n",
+           world.totals.stranded_leaders, passed + failed, world.totals.stranded_leaders);
     printf("%lu passed, %lu failed\n", passed, failed);
     return failed > 0;
 }

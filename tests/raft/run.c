@@ -189,9 +189,14 @@ static bool needs_administrator(void)
     FOR_NODES (n) {
         if (n->raft == NULL || n->disk.durable.era != era)
             continue;
-        if (raft_leading_term(n->raft) != 0 && n->state.damaged &&
-            (state_is_lost(n) || cannot_hand_over(n)))
+        bool leads_damaged = raft_leading_term(n->raft) != 0 && n->state.damaged;
+
+        if (leads_damaged && state_is_lost(n))
             return true;
+        if (leads_damaged && cannot_hand_over(n)) {
+            world.totals.stranded_leaders++;
+            return true;
+        }
         majority_lost |= lacks_majority(&n->disk.durable);
         electable |= could_win(n) && !lacks_majority(&n->disk.durable);
     }

@@ -171,6 +171,7 @@ struct profile {
     X(releases)                                                                                    \
     X(faults)                                                                                      \
     X(recoveries)                                                                                  \
+    X(stranded_leaders)                                                                            \
     X(unrecoverable)
 
 struct totals {

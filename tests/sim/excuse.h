@@ -15,6 +15,8 @@
     X(FALLBACK_WRITE, "acknowledged writes", "left at a fallback, in a run without anti-entropy")  \
     X(WRONG_CLOCK, "siblings", "deleted and purged, but back after a clock had jumped")            \
     X(EARLY_EXPIRY, "early expiries", "a clock was wrong")                                         \
+    X(PAST_EXPIRY, "early expiries", "a later SET brought an expiry in the past")                  \
+    X(PATCHED_WRITE, "missing copies", "the replica has the write's patch")                        \
     X(WATERMARK_CLOCK, "moves of a watermark", "unchecked, because a clock had jumped")            \
     X(LATE_REPLY, "replies", "late, because a job of their key made progress")                     \
     X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \
@@ -35,6 +37,7 @@
     X(DAMAGED_REPAIR, "repairs", "a disk lost the record or a page meanwhile")                     \
     X(NO_PAGES, "blocking reads", "fewer than R replicas could store the pages")                   \
     X(RESUMING_WAITER, "turns of waiters", "skipped while they resumed after a lost message")      \
+    X(LOCK_QUEUE, "waits for READONLY clients", "long, while other requests got replies")          \
     X(GROUP_FAILURE, "requests to groups", "they failed during faults")
 
 enum excuse {

@@ -261,20 +261,24 @@ void dc_check_shipped(struct sim *s, unsigned node, unsigned dc, unsigned k)
     }
 }
 
-/* A patch brings the changes of a write under a dot of its own. */
-static bool carries(const struct key *key, unsigned by, unsigned e)
+static bool dc_covers(struct sim *s, unsigned dc, unsigned k, struct dot dot)
 {
-    return by == e || bits_has(&key->event[by].restores, e);
+    return count_copies(s, dc, k, dot) > 0;
 }
 
-static bool dc_has_event(const struct sim *s, unsigned dc, unsigned k, unsigned e)
+/* Does a node or data centre have this write? A patch brings its changes under a dot of its own. */
+static bool has_event(struct sim *s, unsigned holder, unsigned k, unsigned e,
+                      bool (*has_dot)(struct sim *s, unsigned holder, unsigned k, struct dot dot))
 {
     const struct key *key = &s->key[k];
+    bool patched = false;
 
-    for (unsigned by = e; by < key->event_count; by++)
-        if (carries(key, by, e) && count_copies(s, dc, k, key->event[by].dot) > 0)
-            return true;
-    return false;
+    if (has_dot(s, holder, k, key->event[e].dot))
+        return true;
+    for (unsigned by = e + 1; by < key->event_count && !patched; by++)
+        patched =
+            bits_has(&key->event[by].restores, e) && has_dot(s, holder, k, key->event[by].dot);
+    return excuse_if(EXCUSE_PATCHED_WRITE, patched);
 }
 
 /* A write that was superseded need not arrive itself. */
@@ -292,7 +296,7 @@ void check_arrived(struct sim *s, unsigned node, unsigned dc, uint64_t watermark
                 bits_has(&key->stranded, e) || !w->acked || node_is_remote(s, node, event->node) ||
                 WALL_START_MS + event->at_us / 1000 >= watermark_ms || only_event(key, w) < 0)
                 continue;
-            if (!dc_has_event(s, dc, k, e) && !oracle_may_lack(s, k, e))
+            if (!has_event(s, dc, k, e, dc_covers) && !oracle_may_lack(s, k, e))
                 sim_fail(s,
                          "%s: node %u reports that data centre %u has write %u of node %u, which "
                          "it lacks",
@@ -329,16 +333,6 @@ static void check_replica(struct sim *s, unsigned node, unsigned p, unsigned rep
             check_synced(s, node, p, node_at(s, replica, member), since_us);
 }
 
-static bool node_has_event(struct sim *s, unsigned node, unsigned k, unsigned e)
-{
-    const struct key *key = &s->key[k];
-
-    for (unsigned by = e; by < key->event_count; by++)
-        if (carries(key, by, e) && oracle_node_covers(s, node, k, key->event[by].dot))
-            return true;
-    return false;
-}
-
 static void check_passed_writes(struct sim *s, unsigned node, unsigned k, uint64_t before_ms,
                                 uint64_t horizon_ms)
 {
@@ -351,7 +345,7 @@ static void check_passed_writes(struct sim *s, unsigned node, unsigned k, uint64
         if (ms > before_ms && ms <= horizon_ms && s->write[event->write].acked &&
             only_event(key, &s->write[event->write]) >= 0 && !bits_has(&key->buried, e) &&
             !bits_has(&key->past, e) && !bits_has(&key->stranded, e) &&
-            !node_has_event(s, node, k, e) && !oracle_may_lack(s, k, e))
+            !has_event(s, node, k, e, oracle_node_covers) && !oracle_may_lack(s, k, e))
             sim_fail(s, "%s: the watermark of node %u passes write %u, which it lacks", key->name,
                      node, event->write);
     }

@@ -3,7 +3,6 @@
 #include "tests/sim/mergeable/mergeable.h"
 
 #include "base/check.h"
-#include "base/number.h"
 #include "core/object/object_codec.h"
 #include "core/object/object_patch.h"
 #include "tests/sim/excuse.h"
@@ -120,13 +119,15 @@ static void expire(struct sim *s, unsigned k, struct history *h)
 {
     const struct model_adds *adds = &key_of(s, k)->adds;
     /* An expiry in the past takes effect when the SET that brings it runs. */
-    uint64_t expired_ms = max_u64(h->model.expiry_ms, hlc_ms(h->model.expiry_time));
+    uint64_t set_ms = hlc_ms(h->model.expiry_time);
     bool clock_was_off = false;
 
     for (unsigned n = 0; n < s->nodes; n++)
         clock_was_off |= s->node[n].clock_was_off;
     for (unsigned i = 0; h->model.expiry_ms != 0 && i < adds->count; i++)
-        if (model_is_live(&h->model, i) && adds->add[i].write.now_ms > expired_ms + SKEW_MS &&
+        if (model_is_live(&h->model, i) &&
+            adds->add[i].write.now_ms > h->model.expiry_ms + SKEW_MS &&
+            !excuse_if(EXCUSE_PAST_EXPIRY, adds->add[i].write.now_ms <= set_ms + SKEW_MS) &&
             !excuse_if(EXCUSE_EARLY_EXPIRY, clock_was_off))
             sim_fail(s, "%s: an expiry removes write %u, which came after it", s->key[k].name,
                      s->key[k].event[adds->add[i].event].write);
