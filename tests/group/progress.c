@@ -61,10 +61,15 @@ static void log_replicas(void)
     }
 }
 
+/* Transactions that queue for one key take several round trips between the data centres each. */
+uint64_t progress_patience_ms(void)
+{
+    return HEALING_MS + 250 * world.distance_ms;
+}
+
 void progress_await(bool (*reached)(void), const char *failure)
 {
-    /* Transactions that queue for one key take several round trips between the data centres each. */
-    if (world_run_until(reached, HEALING_MS + 250 * world.distance_ms))
+    if (world_run_until(reached, progress_patience_ms()))
         return;
     log_replicas();
     txn_steps_count_owners(true);

@@ -332,6 +332,7 @@ extern struct wish {
 
 void progress_take_wishes(void);
 bool progress_is_wanted(uint32_t group, const struct node *n);
+uint64_t progress_patience_ms(void);
 void progress_await(bool (*reached)(void), const char *failure);
 bool progress_converged(void);
 void progress_await_service(void);

@@ -34,6 +34,7 @@ static struct follower_session *const aimed = &sessions[CLIENTS], *const drill =
 static struct follower_token tokens[TOKENS];
 static uint32_t token_epochs[TOKENS];
 static char tags[FAMILIES][16];
+static bool answered; /* some request, since this was cleared */
 
 struct group_id follower_clients_group(uint32_t family)
 {
@@ -80,12 +81,29 @@ static bool open_session(struct follower_session *c, struct worker *w)
     return c->reader != NULL;
 }
 
-bool follower_clients_idle(void)
+static bool are_idle(void)
 {
     for (const struct follower_session *c = sessions; c <= drill; c++)
         if (c->in_flight > 0)
             return false;
     return true;
+}
+
+static bool are_idle_or_answered(void)
+{
+    return answered || are_idle();
+}
+
+/* The requests of closed connections stay in the lock queues, so nothing bounds the length of those. Each reply renews the deadline. */
+void follower_clients_await_idle(void)
+{
+    uint64_t deadline_ms = world.now_ms + progress_patience_ms();
+
+    do {
+        answered = false;
+        progress_await(are_idle_or_answered, "a request of a READONLY client gets no reply");
+    } while (!are_idle());
+    excuse_if(EXCUSE_LOCK_QUEUE, world.now_ms > deadline_ms);
 }
 
 /* Requests. */
@@ -292,7 +310,7 @@ void follower_clients_reply(uint64_t token, int status, struct slice reply)
     LOG("%%%ld gets %d %s", op - ops, status, history_printable(reply));
     if (op >= ops + op_count || op->ended)
         world_fail("replies: %%%ld gets a reply that it does not wait for", op - ops);
-    op->ended = true;
+    op->ended = answered = true;
     op->status = status;
     op->reply = history_save(reply, slice_of(NULL, 0));
     follower_check_reply(op);

@@ -52,7 +52,7 @@ static void heal(void)
 {
     progress_heal();
     world.clients_run = false;
-    progress_await(follower_clients_idle, "a request of a READONLY client gets no reply");
+    follower_clients_await_idle();
 }
 
 static void endure_faults(uint64_t ms)

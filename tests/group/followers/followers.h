@@ -39,7 +39,8 @@ static inline uint32_t follower_database(void)
 
 /* follower_clients.c */
 void follower_clients_start(void);
-bool follower_clients_idle(void);
+/* Wait until each open connection has all its replies. */
+void follower_clients_await_idle(void);
 struct group_id follower_clients_group(uint32_t family);
 /* Each of these uses a new connection to this worker, and returns after the outcome. "%s" in `format` stands for the hash
  * tag of family 0. Without GROUP_WRITE, a replica may serve the command. */
