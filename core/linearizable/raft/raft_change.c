@@ -240,6 +240,15 @@ static bool remove_spare_voter(struct raft *r)
     return remove_voter(r, crowd);
 }
 
+/* Has the leader other voters to remove that need not wait for its own removal? */
+bool raft_change_removes_others_first(const struct raft *r)
+{
+    for (uint32_t i = 0; r->wanted_count > 0 && i < r->leader.peer_count; i++)
+        if (should_not_vote(r, &r->leader.peers[i].member))
+            return !has_spare_voter(r);
+    return false;
+}
+
 static bool may_promote(const struct raft *r, const struct raft_peer *p)
 {
     return p->member.learner &&

@@ -297,6 +297,7 @@ bool raft_change_wanted(const struct raft *r, const struct node_id *node);
 bool raft_change_invited(const struct raft *r, const struct node_id *node);
 /* Is it a learner that is to stay one? */
 bool raft_change_is_non_voting(const struct raft *r, const struct raft_peer *p);
+bool raft_change_removes_others_first(const struct raft *r);
 bool raft_change_recoverable(const struct raft *r);
 void raft_change_on_outsider_heartbeat(struct raft *r, const struct raft_member *leader,
                                        bool invited);

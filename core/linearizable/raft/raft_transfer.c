@@ -121,9 +121,12 @@ static const struct raft_peer *best_successor(const struct raft *r)
 
     if (p == NULL && (r->unfit || r->degraded == RAFT_DEGRADED))
         p = choose_successor(r, RAFT_BAD_LINK);
-    if (p == NULL && !raft_change_wanted(r, &r->options.node))
-        p = choose_successor(r, RAFT_SLOW | RAFT_BAD_LINK | RAFT_DEGRADED);
-    return p;
+    if (p != NULL || raft_change_wanted(r, &r->options.node))
+        return p;
+    /* Another unwanted voter would win the election before a slow successor has synced its vote, and then hand over in turn. */
+    bool defers = !r->unfit && raft_change_removes_others_first(r) && !RAFT_BUG(LEAVERS_ALTERNATE);
+
+    return choose_successor(r, (defers ? 0 : RAFT_SLOW) | RAFT_BAD_LINK | RAFT_DEGRADED);
 }
 
 /* A damaged leader sends no snapshot, so its last entries may commit only under its successor. */
