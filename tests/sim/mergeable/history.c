@@ -150,8 +150,9 @@ static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct h
 
 /* The adds about which the siblings of one object disagree. */
 struct dispute {
-    struct bits live;     /* in some sibling */
-    struct bits late;     /* live in a sibling that has a write from behind the horizon */
+    struct bits live; /* in some sibling */
+    struct bits
+        late; /* live in a sibling that has a write from behind the horizon, or that a fallback wrote */
     struct bits recorded; /* some sibling must have a record of their removal */
 };
 
@@ -163,6 +164,14 @@ static bool has_late_write(struct sim *s, unsigned k, const struct history *h)
         if (bits_has(&h->events, e) && (bits_has(&key->buried, e) || oracle_is_late(s, k, e)))
             return true;
     return false;
+}
+
+/* No horizon waits for a fallback, so its update can repeat adds whose removal the primaries have pruned. */
+static bool is_fallbacks_update(struct sim *s, unsigned k, struct dot dot)
+{
+    const struct write_event *event = &s->key[k].event[event_of(s, k, dot)];
+
+    return s->repair && event->primary_us != event->at_us;
 }
 
 static void add_to_dispute(struct dispute *d, const struct history *sibling, bool late)
@@ -249,7 +258,9 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
                    s->key[k].name, s->key[k].event[event_of(s, k, x->dot)].write,
                    (unsigned long long)hlc_ms(x->time), model_type(&m, adds),
                    (unsigned long long)hlc_ms(m.created), (unsigned long long)m.expiry_ms);
-        add_to_dispute(&dispute, own, count > 1 && has_late_write(s, k, own));
+        add_to_dispute(&dispute, own,
+                       count > 1 &&
+                           (has_late_write(s, k, own) || is_fallbacks_update(s, k, x->dot)));
         live |= exists && !model_has_expired(&m, now_ms);
         /* The key had expired before this writer created it anew, or before it wrote without knowing. */
         if (exists && (model_has_expired(&h->model, hlc_ms(m.created)) ||
