@@ -491,6 +491,9 @@ void get_step(struct get *g, struct get_event event, uint64_t now_us, struct get
     if ((event.kind == GET_ON_DIGEST || event.kind == GET_ON_OBJECT) && !g->answered &&
         (event.target >= g->setup.primaries || g->local_lags))
         top_up(g, now_us, actions);
+    /* The same holds for the own copy of a coordinator that is a fallback. */
+    if (event.kind == GET_ON_DURABLE && !g->answered && g->setup.self >= g->setup.primaries)
+        top_up(g, now_us, actions);
     check(g, now_us, actions);
 }
 

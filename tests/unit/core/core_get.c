@@ -287,6 +287,29 @@ static void take(struct get *g, struct get_event event, uint64_t now, struct get
     get_step(g, event, now, actions);
 }
 
+static void test_fallback_asks_primary_after_its_sync(void **state)
+{
+    struct get_setup setup = {.count = 3,
+                              .primaries = 1,
+                              .self = 1,
+                              .r = 1,
+                              .sloppy = true,
+                              .blocking = true,
+                              .before_write = true,
+                              .replica_us = REPLICA_US,
+                              .deadline_us = DEADLINE};
+    struct get_actions a;
+    struct get g;
+
+    (void)state;
+    get_init(&g, &setup, true, 7, false);
+    take(&g, (struct get_event){.kind = GET_ON_START}, 0, &a);
+    take(&g, (struct get_event){.kind = GET_ON_DURABLE}, 1, &a);
+    assert_int_equal(g.state[0], GET_TARGET_ASKED);
+    take(&g, (struct get_event){GET_ON_DIGEST, 0, 7, 0}, 2, &a);
+    assert_true(a.count > 0 && a.list[0].kind == GET_DO_REPLY && a.list[0].ok);
+}
+
 static void test_agreement(void **state)
 {
     struct get_actions a;
@@ -500,6 +523,7 @@ static void an_old_copy_at_a_fallback_is_no_answer_while_primaries_are_reachable
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_fallback_asks_primary_after_its_sync),
         cmocka_unit_test(test_agreement),
         cmocka_unit_test(test_more_primaries_than_there_are),
         cmocka_unit_test(test_hedge_and_late_answer),
