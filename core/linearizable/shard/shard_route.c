@@ -49,10 +49,12 @@ struct shard_pipeline {
     struct shard_pipeline *next; /* among those that are free, or have a queue */
     uint32_t database;
     uint32_t sent;
-    uint32_t bits;                      /* of the map by which they were sent */
-    uint32_t shard;                     /* of the last one that was sent, or ACROSS */
-    bool stays;                         /* all later ones must go to that shard */
-    bool adopted;                       /* its connection does not know it */
+    uint32_t bits;  /* of the map by which they were sent */
+    uint32_t shard; /* of the last one that was sent, or ACROSS */
+    bool stays;     /* all later ones must go to that shard */
+    bool adopted;   /* its connection does not know it */
+    bool
+        dropped; /* one could not be taken back, so an empty queue does not show that later ones will be */
     struct queued *queue, **taken_back; /* the second is where the next one is inserted */
     uint32_t returned; /* at the front of the queue: taken back since the last was sent */
     enum queue_state state;
@@ -344,7 +346,7 @@ static int route(struct group_set *s, uint32_t database, uint32_t shard,
 
     if (p == NULL)
         return -ERR_NOMEM;
-    if (p->queue != NULL || (p->sent > 0 && p->database != database))
+    if (p->queue != NULL || p->dropped || (p->sent > 0 && p->database != database))
         return -ERR_AGAIN;
     *pipeline = (struct group_pipeline){.group = group_of(database), .pipeline_id = p->name};
     p->database = database;
@@ -391,6 +393,7 @@ void shard_route_on_reply(struct group_set *s, uint32_t pipeline_id)
 
     ASSERT(p->sent > 0);
     p->sent--;
+    p->dropped &= p->sent > 0;
     if (p->queue != NULL)
         s->due_ms = 0;
     release_if_idle(s->shards, p);
@@ -580,6 +583,7 @@ bool shard_route_take_back(struct group_set *s, uint32_t pipeline_id,
         p->taken_back = &(*p->taken_back)->next;
         p->returned++;
     }
+    p->dropped |= !added && !GROUP_BUG(SHARD_DROP_OVERTAKES);
     shard_route_on_reply(s, pipeline_id);
     return added;
 }
