@@ -372,7 +372,8 @@ static void check(struct get *g, uint64_t now_us, struct get_actions *actions)
 static void take_digest(struct get *g, uint8_t i, uint64_t digest, uint64_t now_us,
                         struct get_actions *actions)
 {
-    if (g->state[i] != GET_TARGET_ASKED)
+    /* A replica may have purged the object, or handed it off, since it sent its digest. */
+    if (g->state[i] != GET_TARGET_ASKED && (g->state[i] != GET_TARGET_FETCHING || digest != 0))
         return;
     g->digest[i] = digest;
     if (digest == g->whole || digest == 0 || COORD_BUG(DIGEST_IGNORED)) {

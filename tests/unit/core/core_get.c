@@ -310,6 +310,19 @@ static void test_fallback_asks_primary_after_its_sync(void **state)
     assert_true(a.count > 0 && a.list[0].kind == GET_DO_REPLY && a.list[0].ok);
 }
 
+static void test_object_gone_after_its_digest(void **state)
+{
+    struct get_actions a;
+    struct get g = begin((struct get_setup){.count = 3, .primaries = 3, .r = 2}, 7, &a);
+
+    (void)state;
+    take(&g, (struct get_event){GET_ON_DIGEST, 1, 8, 0}, 1, &a);
+    take(&g, (struct get_event){GET_ON_DIGEST, 1, 8, 0}, 1, &a);
+    assert_int_equal(g.state[1], GET_TARGET_FETCHING);
+    take(&g, (struct get_event){GET_ON_DIGEST, 1, 0, 0}, 2, &a);
+    assert_true(a.count > 0 && a.list[0].kind == GET_DO_REPLY && a.list[0].ok);
+}
+
 static void test_agreement(void **state)
 {
     struct get_actions a;
@@ -524,6 +537,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_fallback_asks_primary_after_its_sync),
+        cmocka_unit_test(test_object_gone_after_its_digest),
         cmocka_unit_test(test_agreement),
         cmocka_unit_test(test_more_primaries_than_there_are),
         cmocka_unit_test(test_hedge_and_late_answer),
