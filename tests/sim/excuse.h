@@ -34,6 +34,7 @@
     X(EVICTED_REPAIR, "read repairs", "a refused delta's object had left the reader's cache")      \
     X(STALLED_REPAIR, "read repairs", "a pull of their key had lost a message")                    \
     X(VOIDED_REPAIR, "rounds of reads", "repeated, because a receipt had removed a duplicate")     \
+    X(JOINED_BY_QUERY, "rounds of reads", "repeated, because a query had caused a join")           \
     X(DAMAGED_REPAIR, "repairs", "a disk lost the record or a page meanwhile")                     \
     X(NO_PAGES, "blocking reads", "fewer than R replicas could store the pages")                   \
     X(RESUMING_WAITER, "turns of waiters", "skipped while they resumed after a lost message")      \

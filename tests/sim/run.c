@@ -293,6 +293,22 @@ static void read_all(struct sim *s)
     }
 }
 
+/* A query may make its replica join concurrent siblings, and that announces the join as a repair. The next round must be quiet. */
+static void check_no_repairs(struct sim *s)
+{
+    uint64_t repairs, writes;
+
+    do {
+        repairs = s->net.repairs;
+        writes = s->write_count;
+        read_all(s);
+    } while (s->net.repairs != repairs &&
+             excuse_if(EXCUSE_JOINED_BY_QUERY, s->write_count != writes));
+    if (s->net.repairs != repairs)
+        sim_fail(s, "%llu repairs were sent although replicas were equal",
+                 (unsigned long long)(s->net.repairs - repairs));
+}
+
 /* A replica has lost a key and is slow to say so: a read does not wait for it, and repairs it all the
  * same when its answer comes. */
 static void check_late_repair(struct sim *s)
@@ -473,12 +489,7 @@ static struct sim *run_chaos(const struct sim_options *options, bool mergeable)
         oracle_converged(s, !s->repair);
     read_all(s);
     oracle_converged(s, false);
-    uint64_t repairs = s->net.repairs;
-
-    read_all(s);
-    if (s->net.repairs != repairs)
-        sim_fail(s, "%llu repairs were sent although replicas were equal",
-                 (unsigned long long)(s->net.repairs - repairs));
+    check_no_repairs(s);
     oracle_converged(s, false);
     s->purges_paused = false;
     oracle_final(s);
