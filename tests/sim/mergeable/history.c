@@ -127,8 +127,8 @@ static void expire(struct sim *s, unsigned k, struct history *h)
     for (unsigned i = 0; h->model.expiry_ms != 0 && i < adds->count; i++)
         if (model_is_live(&h->model, i) &&
             adds->add[i].write.now_ms > h->model.expiry_ms + SKEW_MS &&
-            !excuse_if(EXCUSE_PAST_EXPIRY, adds->add[i].write.now_ms <= set_ms + SKEW_MS) &&
-            !excuse_if(EXCUSE_EARLY_EXPIRY, clock_was_off))
+            !excuse_if(EXCUSE_EARLY_EXPIRY, clock_was_off) &&
+            !excuse_if(EXCUSE_PAST_EXPIRY, adds->add[i].write.now_ms <= set_ms + SKEW_MS))
             sim_fail(s, "%s: an expiry removes write %u, which came after it", s->key[k].name,
                      s->key[k].event[adds->add[i].event].write);
     model_clear(&h->model, adds);
