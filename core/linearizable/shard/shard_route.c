@@ -53,8 +53,7 @@ struct shard_pipeline {
     uint32_t shard; /* of the last one that was sent, or ACROSS */
     bool stays;     /* all later ones must go to that shard */
     bool adopted;   /* its connection does not know it */
-    bool
-        dropped; /* one could not be taken back, so an empty queue does not show that later ones will be */
+    bool dropped;   /* one could not be taken back; new ones wait for the rest */
     struct queued *queue, **taken_back; /* the second is where the next one is inserted */
     uint32_t returned; /* at the front of the queue: taken back since the last was sent */
     enum queue_state state;
