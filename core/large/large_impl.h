@@ -186,6 +186,12 @@ static inline bool large_must_wait(int rc)
 /* Open the own object as l->own, which is empty if there is none. It is valid until the host is used. */
 int large_load_own(struct large *l, const struct position *pos);
 
+/* Does this object cover one of the own siblings? Returns 1, 0 or an error. */
+int large_covers_own_sibling(struct large_key *k, struct slice object);
+
+/* A bit for each of the first 64 dots that this valid object covers. It uses l->other. */
+uint64_t large_covered_dots(struct large *l, struct slice object, struct slice dots);
+
 /* Admit and store the successor of l->own. */
 int large_store_own(struct large_key *k, struct slice object);
 
@@ -194,6 +200,12 @@ int large_write_own(struct large_key *k, struct object_write *w, bool announces)
 
 /* Send the own object to the other primaries. */
 void large_announce(const struct large_key *k, struct slice object);
+
+/* Log that pages of l->own are lost. */
+void large_report_loss(const struct large_key *k, bool dropped);
+
+/* Drop the own object, whose lost page no other replica has. */
+int large_give_up_own(struct large_key *k);
 
 /* large_garbage.c */
 

@@ -41,6 +41,29 @@ int large_load_own(struct large *l, const struct position *pos)
     return 0;
 }
 
+int large_covers_own_sibling(struct large_key *k, struct slice object)
+{
+    struct large *l = k->l;
+    struct sibling s;
+    int rc = large_load_own(l, &k->store.owner);
+
+    rc = rc != 0 ? rc : object_open(&l->other, object);
+    for (size_t cursor = 0; rc == 0 && object_next(&l->own, &cursor, &s);)
+        rc = causal_covers(&l->other.causal, s.dot);
+    return rc;
+}
+
+uint64_t large_covered_dots(struct large *l, struct slice object, struct slice dots)
+{
+    uint64_t covered = 0;
+    struct slice dot;
+
+    ASSERT(object_open(&l->other, object) == 0);
+    for (unsigned i = 0; i < 64 && slice_take(&dots, DOT_BYTES, &dot); i++)
+        covered |= (uint64_t)large_covers(&l->other, dot) << i;
+    return covered;
+}
+
 static int store_admitted(const struct large_key *k, struct slice object, bool shrinks)
 {
     struct large *l = k->l;
@@ -97,6 +120,36 @@ int large_write_own(struct large_key *k, struct object_write *w, bool announces)
     if (rc == 0 && announces)
         large_announce(k, buf_slice(&object));
     buf_free(&object);
+    return rc;
+}
+
+/* Lost pages. */
+
+void large_report_loss(const struct large_key *k, bool dropped)
+{
+    const struct large *l = k->l;
+
+    if (l->host.pages_lost != NULL)
+        l->host.pages_lost(l->host.arg, l->own.key, dropped);
+}
+
+/* No other replica has the lost page, so its sibling is lost as a damaged record is. The vnode has then forgotten a write,
+ * and a dot that it cannot have issued makes it take a new ID. Anti-entropy brings the others' version. */
+int large_give_up_own(struct large_key *k)
+{
+    struct large *l = k->l;
+    struct dot dot;
+    uint64_t lsn;
+    int rc = l->host.next_dot(l->host.arg, k->partition, &dot);
+
+    if (rc != 0 || (rc = large_load_own(l, &k->store.owner)) != 0)
+        return rc;
+    large_report_loss(k, true);
+    rc = l->host.drop(l->host.arg, k->partition, &k->store.owner, l->own.key, &lsn);
+    if (rc == 0) {
+        l->host.witness_dot(l->host.arg, k->partition, (struct dot){dot.vnode, UINT64_MAX - 1});
+        large_count(l, LARGE_LOCAL_CORRUPT, 1);
+    }
     return rc;
 }
 

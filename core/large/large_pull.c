@@ -58,11 +58,13 @@ struct large_pull {
     bool remote;       /* the last source is in another data centre */
     bool has_trees;    /* this replica has some version of the pages */
     uint8_t offerer;   /* among the sources, counted from 1; 0: none */
-    struct buf wanted; /* dots */
+    struct buf wanted; /* dots; in a repair, those of the own siblings, unless they exceed 64 */
     uint64_t began_us, wake_us, fetched_bytes;
     struct node_id sources[SOURCES];
     uint8_t source_count, tried, answered, copied;
     uint8_t damaged; /* sources that have lost a page too; they are not in `answered` */
+    /* In a repair, a bit for each dot of `wanted` that a sound source covers, or a damaged one. */
+    uint64_t at_sound, at_damaged;
 
     /* With the current source. */
     uint64_t pin, request, sent_us, deadline_us;
@@ -527,6 +529,8 @@ static int store_page(struct large_key *k)
         return -ERR_FORMAT;
     ASSERT(buf_len(&p->missing) >= PAGE_ID_BYTES);
     p->damaged += diff.len == 0;
+    if (diff.len == 0 && p->repairs)
+        p->at_damaged |= large_covered_dots(k->l, buf_slice(&p->object), buf_slice(&p->wanted));
     int rc = store_diff(k, *(const struct page_id *)buf_head(&p->missing), base, diff);
 
     if (rc != 0)
@@ -667,19 +671,6 @@ void large_pull_link_down(struct large *l, uint16_t member, uint16_t worker)
 
 /* From one source to the next. */
 
-/* Does the source's object cover one of the own siblings? Returns 1, 0 or an error. */
-static int covers_own_sibling(struct large_key *k)
-{
-    struct large *l = k->l;
-    struct sibling s;
-    int rc = large_load_own(l, &k->store.owner);
-
-    rc = rc != 0 ? rc : object_open(&l->other, buf_slice(&k->pull->object));
-    for (size_t cursor = 0; rc == 0 && object_next(&l->own, &cursor, &s);)
-        rc = causal_covers(&l->other.causal, s.dot);
-    return rc;
-}
-
 static int merge(struct large_key *k)
 {
     struct large_pull *p = k->pull;
@@ -690,7 +681,7 @@ static int merge(struct large_key *k)
     INVARIANT(p->unvisited == NULL && buf_len(&p->missing) == 0);
     large_renew(k, p->pin, COORD_PIN_US)->partial = false;
     /* A concurrent version repairs nothing. A stale source's may be purged, and the damage has cost this vnode its watermark. */
-    int rc = p->repairs ? covers_own_sibling(k) : 1;
+    int rc = p->repairs ? large_covers_own_sibling(k, buf_slice(&p->object)) : 1;
 
     if (rc == 1)
         rc = l->hooks.merge(l->hooks.arg, k->partition, &k->store.owner, buf_slice(&p->object),
@@ -700,6 +691,8 @@ static int merge(struct large_key *k)
     /* The shipped object has not waited for so long, and nobody relays it. */
     if (p->remote && changed.len > 0 && l->now_us - p->began_us >= LARGE_SHIPPING_PATIENCE_US)
         large_announce(k, changed);
+    if (p->repairs)
+        p->at_sound |= large_covered_dots(l, buf_slice(&p->object), buf_slice(&p->wanted));
     p->answered++;
     p->copied++;
     leave_source(k);
@@ -709,34 +702,6 @@ static int merge(struct large_key *k)
         k->wakes = true;
     }
     return 0;
-}
-
-static void report_loss(const struct large_key *k, bool dropped)
-{
-    const struct large *l = k->l;
-
-    if (l->host.pages_lost != NULL)
-        l->host.pages_lost(l->host.arg, l->own.key, dropped);
-}
-
-/* No other replica has the lost page, so its sibling is lost as a damaged record is. The vnode has then forgotten a write,
- * and a dot that it cannot have issued makes it take a new ID. Anti-entropy brings the others' version. */
-static int give_up_own(struct large_key *k)
-{
-    struct large *l = k->l;
-    struct dot dot;
-    uint64_t lsn;
-    int rc = l->host.next_dot(l->host.arg, k->partition, &dot);
-
-    if (rc != 0 || (rc = large_load_own(l, &k->store.owner)) != 0)
-        return rc;
-    report_loss(k, true);
-    rc = l->host.drop(l->host.arg, k->partition, &k->store.owner, l->own.key, &lsn);
-    if (rc == 0) {
-        l->host.witness_dot(l->host.arg, k->partition, (struct dot){dot.vnode, UINT64_MAX - 1});
-        large_count(l, LARGE_LOCAL_CORRUPT, 1);
-    }
-    return rc;
 }
 
 /* The only copy of a key stays for the sake of its other members. But it must not keep a damaged tree that is removed or has
@@ -751,9 +716,20 @@ static void keep_damaged(struct large_key *k)
         k->release = LARGE_RELEASE_ALL;
     if (large_load_own(k->l, &k->store.owner) != 0)
         return;
-    report_loss(k, false);
+    large_report_loss(k, false);
     if (heard_all)
         large_set_lost(k, object_mergeable_is_paged(&k->l->own));
+}
+
+/* Damaged replicas would wait for each other for good. One matters only if it shares a sibling that no sound replica has. */
+static bool may_give_up(const struct large_key *k)
+{
+    const struct large_pull *p = k->pull;
+    bool shares = buf_len(&p->wanted) == 0 || (p->at_damaged & ~p->at_sound) != 0 ||
+                  COORD_BUG(DAMAGED_AWAIT_EACH_OTHER);
+
+    return p->answered + p->damaged == p->source_count && p->copied > 0 &&
+           (p->damaged == 0 || (k->lost && !shares));
 }
 
 static void ask_next_source(struct large_key *k)
@@ -773,7 +749,7 @@ static void ask_next_source(struct large_key *k)
     }
     if (!p->repairs)
         k->pull_failed_us = k->l->now_us;
-    else if (p->answered == p->source_count && p->copied > 0 && give_up_own(k) == 0)
+    else if (may_give_up(k) && large_give_up_own(k) == 0)
         k->repair_us = 0;
     else
         keep_damaged(k);
@@ -792,7 +768,9 @@ static int choose(struct large_key *k)
     if (rc == 0 && p->repairs) {
         p->pin = rand_next(&k->l->rand);
         p->state = PULL_VERIFYING;
-        return begin_walk(k, own);
+        if (p->tried == 0 && own->sibling_count <= 64)
+            rc = large_list_dots(own, &p->wanted);
+        return rc != 0 ? rc : begin_walk(k, own);
     }
     if (p->repairs || (rc == 0 && p->copied > 0 && large_covers(own, buf_slice(&p->wanted))))
         large_pull_end(k);

@@ -169,6 +169,7 @@ PURGE_UNGUARDED 12 --scene purged-at-fallback : a purged member has come back
 INCOMPLETE_NEVER_STALE 6 --scene lone-fallback : a returning fallback answers before anti-entropy
 OLD_COPY_UPDATED 6 --scene old-copy : fallbacks update a copy that is older than hint_age
 PULL_DROPS_PURGED 1@928482000 --mergeable --ring --cold : the query of request .* has no result
+DAMAGED_AWAIT_EACH_OTHER 1@687484494 --mergeable : differs between nodes .* after all was well again
 PULL_IGNORES_RESET 20 --scene reset-pull : a pull still waits
 CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script
