@@ -151,8 +151,8 @@ static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct h
 /* The adds about which the siblings of one object disagree. */
 struct dispute {
     struct bits live; /* in some sibling */
-    struct bits
-        late; /* live in a sibling that has a write from behind the horizon, or that a fallback wrote */
+    /* Live in a sibling that has a write from behind the horizon, or that a fallback wrote. */
+    struct bits late;
     struct bits recorded; /* some sibling must have a record of their removal */
 };
 
