@@ -90,8 +90,9 @@ struct store {
     uint64_t unasked_bytes, asked_us; /* taken since the disk was asked; when that was */
     uint64_t margin_bytes;
     uint64_t retried_us;
-    uint32_t futile_retries; /* since a delete was accepted, or a job made progress */
-    uint64_t said_us;        /* when the log was told, 0: never */
+    uint32_t futile_retries;  /* since a delete was accepted, or a job made progress */
+    uint32_t overdrawn_hints; /* taken from a busy store since it last admitted a write */
+    uint64_t said_us;         /* when the log was told, 0: never */
     struct log_limit map_size_log;
     struct store_stats stats;
     struct bucket_reader reader; /* scratch */

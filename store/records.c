@@ -15,6 +15,7 @@ enum {
     DELETES = 20,
     /* Bytes of a write that finds room where there is room: a full disk may have a little left. */
     ORDINARY = 64 << 10,
+    HINT_BYTES = 40, /* a target, a position and a time */
 };
 
 /* --- what a read may meet --- */
@@ -191,7 +192,9 @@ int engine_admit(struct store *s, struct vnode *v, size_t bytes, bool shrinks)
         err = room_for(s, v, bytes);
     if (err == 0)
         err = journal_check(s->journal, bytes, shrinks ? JOURNAL_DELETES : JOURNAL_WRITES);
-    if (shrinks && err == 0)
+    if (!shrinks && err == 0)
+        s->overdrawn_hints = 0;
+    else if (err == 0)
         s->futile_retries = 0;
     else if (shrinks && err == -ERR_DISKFULL)
         err = room_await(s);
@@ -252,6 +255,18 @@ int store_put(struct store *s, uint32_t partition, const struct position *pos, s
     return 0;
 }
 
+/* A coordinator adds a hint after it has accepted the write, and does not try again. So a busy store still takes a
+ * bounded number of hints. */
+static int admit_overdrawn_hint(struct store *s)
+{
+    if (s->overdrawn_hints >= journal_hint_overdraft(s->journal, HINT_BYTES))
+        return -ERR_BUSY;
+    int err = journal_check(s->journal, HINT_BYTES, JOURNAL_HINTS);
+
+    s->overdrawn_hints += err == 0;
+    return err;
+}
+
 static int put_hint(struct store *s, uint32_t partition, const uint8_t target[16],
                     const struct position *pos, uint64_t time_ms, bool add, bool shrinks,
                     uint64_t *lsn)
@@ -261,7 +276,9 @@ static int put_hint(struct store *s, uint32_t partition, const uint8_t target[16
 
     if (v == NULL)
         return -ERR_NOTFOUND;
-    err = engine_admit(s, v, 40, shrinks);
+    err = engine_admit(s, v, HINT_BYTES, shrinks);
+    if (err == -ERR_BUSY && add && !shrinks)
+        err = admit_overdrawn_hint(s);
     if (err == 0)
         err = engine_buffer_hint(v, target, pos, time_ms, add);
     if (err != 0)

@@ -62,7 +62,7 @@ static int64_t last_room(const struct journal *j, enum journal_use use)
 {
     int64_t room = journal_room(j);
 
-    if (use == JOURNAL_WRITES)
+    if (use == JOURNAL_WRITES || use == JOURNAL_HINTS)
         return j->current.reserve ? 0 : room;
     if (j->have_reserve)
         return room + (int64_t)j->reserve_bytes / 4 * (use == JOURNAL_FREES ? 3 : 2);
@@ -102,7 +102,7 @@ int journal_check(struct journal *j, size_t payload, enum journal_use use)
     int err = 0;
 
     pthread_mutex_lock(&j->lock);
-    if (j->batch.len > 0 && j->batch.len + need > BATCH_LIMIT) {
+    if (use != JOURNAL_HINTS && j->batch.len > 0 && j->batch.len + need > BATCH_LIMIT) {
         err = -ERR_BUSY;
     } else if (j->full && !journal_has_next(j)) {
         if (last_room(j, use) < (int64_t)need)
@@ -115,6 +115,13 @@ int journal_check(struct journal *j, size_t payload, enum journal_use use)
     j->promised = err == 0 ? need : 0;
     pthread_mutex_unlock(&j->lock);
     return err;
+}
+
+uint32_t journal_hint_overdraft(const struct journal *j, size_t payload)
+{
+    size_t record_bytes = journal_padded(JOURNAL_RECORD + payload);
+
+    return (uint32_t)(journal_reserve_size(&j->conf) / 4 / record_bytes);
 }
 
 uint64_t journal_append_locked(struct journal *j, enum journal_type type, uint32_t partition,

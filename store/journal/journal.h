@@ -58,6 +58,7 @@ int journal_adopt(struct journal *j, uint64_t sequence, uint64_t last_lsn, uint6
 /* For whom there is how much room on a full disk. */
 enum journal_use {
     JOURNAL_WRITES,  /* what is left of the segment at work */
+    JOURNAL_HINTS,   /* the same, but never -ERR_BUSY: see journal_hint_overdraft() */
     JOURNAL_DELETES, /* and the reserve, but for its last quarter, */
     JOURNAL_FREES    /* ... which is for what makes a segment free */
 };
@@ -66,6 +67,10 @@ enum journal_use {
  * batch in memory is full, or it is not known yet whether there is room for another segment), -ERR_DISKFULL,
  * -ERR_NOMEM. After 0 the next appends of at most that size by the same thread cannot fail. */
 int journal_check(struct journal *j, size_t payload, enum journal_use use);
+
+/* How many records of this size may follow as JOURNAL_HINTS while JOURNAL_WRITES are refused as busy. If the disk turns
+ * out to be full, they take a quarter of the reserve. */
+uint32_t journal_hint_overdraft(const struct journal *j, size_t payload);
 
 /* Append a record of up to three parts; returns its LSN. journal_check() must have said yes. */
 uint64_t journal_append(struct journal *j, enum journal_type type, uint32_t partition,

@@ -236,10 +236,7 @@ def a_page_of_a_linearizable_scan_passes_a_bounded_number_of_deleted_keys():
 def handoff_fetches_its_objects_together():
     cluster.run("kill", 2)
     eventually("a write succeeds", lambda: call(0, "SET", "first", 1) == "OK")
-    # Full write buffers refuse hints, and leave those writes to anti-entropy. So each batch starts with empty ones.
-    for first in range(0, COUNT, 1000):
-        flush([1])
-        equal(set(pipeline(0, [("SET", b"hinted:" + key, page(key)) for key in KEYS[first:first + 1000]])), {"OK"})
+    equal(set(pipeline(0, [("SET", b"hinted:" + key, page(key)) for key in KEYS])), {"OK"})
     flush([1])
     assert info(1, "hints_pending") >= COUNT, (info(1, "hints_pending"), info(1, "hints_overflowed"))
     with from_disk([1]):

@@ -708,6 +708,70 @@ static void a_write_that_was_refused_for_want_of_buffers_soon_finds_some(void **
     store_close(s);
 }
 
+/* Without a kick, the store makes no room: its journal writes nothing, and no flush starts. */
+static void assert_busy_store_takes_hints(const struct store_conf *conf, size_t value_bytes)
+{
+    enum { LEAST = 200, MOST = 40000 };
+    const uint8_t target[16] = {1};
+    struct store *s = kit_open_conf(conf);
+    unsigned keys = 0;
+    uint64_t lsn, time_ms;
+    int err;
+
+    kit_put(s, keys++, 1);
+    for (uint8_t round = 0; round < 2; round++) {
+        struct position pos = {{0x20, round}};
+        unsigned hints = 0;
+
+        kit_flush(s);
+        while ((err = kit_try_put(s, keys, 1, value_bytes, 0, &lsn)) == 0)
+            keys++;
+        assert_int_equal(err, -ERR_BUSY);
+        while ((err = kit_try_put(s, keys, 1, 0, 0, &lsn)) == 0)
+            keys++;
+        for (err = 0; hints < MOST && err == 0; hints += err == 0) {
+            store_le32(pos.b + 4, hints);
+            err = store_hint_add(s, 1, target, &pos, 7, &lsn);
+        }
+        assert_int_equal(err, -ERR_BUSY);
+        assert_in_range(hints, LEAST, MOST);
+        kit_wait(s, lsn);
+        kit_flush(s);
+        store_le32(pos.b + 4, hints - 1);
+        assert_int_equal(store_hint_get(s, 1, target, &pos, &time_ms), 0);
+        assert_int_equal(kit_put_full(s, keys++, 1, 16, 0, &lsn), 0);
+    }
+    store_close(s);
+}
+
+static void hints_are_taken_while_the_journal_waits_for_a_segment(void **state)
+{
+    struct store_conf conf = kit_conf(dir);
+
+    (void)state;
+    assert_busy_store_takes_hints(&conf, 3000);
+}
+
+static void hints_are_taken_while_the_buffers_are_full(void **state)
+{
+    struct store_conf conf = kit_conf(dir);
+
+    (void)state;
+    conf.write_buffer_bytes = 1 << 20;
+    conf.segment_bytes = 4 << 20;
+    assert_busy_store_takes_hints(&conf, 3000);
+}
+
+static void hints_are_taken_after_a_value_larger_than_the_buffers(void **state)
+{
+    struct store_conf conf = kit_conf(dir);
+
+    (void)state;
+    conf.write_buffer_bytes = 512 << 10;
+    conf.segment_bytes = 4 << 20;
+    assert_busy_store_takes_hints(&conf, 900 << 10);
+}
+
 int main(void)
 {
 #define TEST(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
@@ -729,6 +793,9 @@ int main(void)
         TEST(a_vnode_that_is_dropped_at_the_end_leaves_nothing),
         TEST(the_room_that_a_file_is_to_grow_into_takes_none_on_the_disk),
         TEST(a_write_that_was_refused_for_want_of_buffers_soon_finds_some),
+        TEST(hints_are_taken_while_the_journal_waits_for_a_segment),
+        TEST(hints_are_taken_while_the_buffers_are_full),
+        TEST(hints_are_taken_after_a_value_larger_than_the_buffers),
         TEST(values_larger_than_a_journal_segment_are_kept_and_segments_let_go),
         TEST(what_was_dropped_does_not_come_back_with_a_recovery_that_flushes),
         TEST(journals_of_all_workers_are_recovered_for_another_number_of_workers),

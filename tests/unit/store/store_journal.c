@@ -549,6 +549,7 @@ static void a_batch_does_not_count_on_a_segment_that_is_only_released(void **sta
     }
     append(j, 4, 100);
     assert_int_equal(journal_check(j, 8 << 10, JOURNAL_WRITES), -ERR_BUSY);
+    assert_int_equal(journal_check(j, 8 << 10, JOURNAL_HINTS), 0);
     assert_int_equal(journal_prepare(j, NULL), 0);
     assert_int_equal(journal_check(j, 8 << 10, JOURNAL_WRITES), 0);
     journal_close(j, true);
