@@ -255,7 +255,7 @@ int store_put(struct store *s, uint32_t partition, const struct position *pos, s
     return 0;
 }
 
-/* A coordinator adds a hint after it has accepted the write, and does not try again. So a busy store still takes a
+/* A coordinator may add a hint after it has accepted the write, and does not try again. So a busy store still takes a
  * bounded number of hints. */
 static int admit_overdrawn_hint(struct store *s)
 {
