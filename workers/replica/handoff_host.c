@@ -30,10 +30,11 @@ enum {
     BATCH = 256,         /* hints taken from the store at once */
     CENSUS_STEPS = 1024, /* pairs looked at, or batches counted, in one turn */
     CENSUS_PAUSE_US = 1000,
-    RECOUNT_US = 30000000, /* after the count has skipped a page that could not be read */
-    SCAN_AHEAD = 32,       /* pages of hints */
-    SWEEP_PAIRS = 4096,    /* looked at in one call */
-    SWEEP_BATCHES = 8,     /* read in one call */
+    SAMPLE_BYTES = 1 << 20, /* see count_batch() */
+    RECOUNT_US = 30000000,  /* after the count has skipped a page that could not be read */
+    SCAN_AHEAD = 32,        /* pages of hints */
+    SWEEP_PAIRS = 4096,     /* looked at in one call */
+    SWEEP_BATCHES = 8,      /* read in one call */
     PACE_US = 500000, /* between looks at how long clients wait: one worker has too few in 100 ms */
     YIELDS = 8        /* one part in so many of the rate goes while clients have to wait */
 };
@@ -179,35 +180,31 @@ static bool census_done(const struct worker *w)
     return w->view.epoch == 0 || w->handoff->census.target >= target_count(w);
 }
 
-/* false: the batch waits for the disk, and is to be read again. */
-static bool count_batch(struct worker *w)
+/* Count the first hints of the batch, and return their number: 0 if it waits for the disk. The cap needs only an
+ * estimate, so the first object's size stands for the others, up to SAMPLE_BYTES in all. */
+static uint32_t count_batch(struct worker *w)
 {
     struct handoff_state *st = w->handoff;
     struct place *c = &st->census;
-    uint64_t oldest = UINT64_MAX;
-    struct slice object = {0};
-
-    if (st->count == 0)
-        return true;
-    for (uint32_t i = 0; i < st->count; i++)
-        oldest = st->time_ms[i] < oldest ? st->time_ms[i] : oldest;
-    /* One object stands for all: this is for a cap, not for an account. */
-    int rc = store_get_at(w->store, c->partition, &st->pos[0], &object);
-    uint64_t bytes = rc == 0 ? object.len * st->count : 0;
     const struct hint_pair *pair = hint_table_pair(&st->table, c->target, c->partition);
+    uint64_t oldest = UINT64_MAX, size = pair != NULL ? pair->bytes / pair->count : 0;
+    struct slice object;
+    int rc = store_get_at(w->store, c->partition, &st->pos[0], &object);
 
-    if (rc == -ERR_COLD && pair == NULL) {
-        c->cursor = st->pos[0];
-        return false;
-    }
-    if (rc != 0 && pair != NULL)
-        bytes = pair->bytes / pair->count * st->count;
-    if (hint_table_add(&st->table, c->target, c->partition, st->count, bytes, oldest) != 0)
+    if (rc == 0)
+        size = object.len;
+    else if (rc == -ERR_COLD && (pair == NULL || size * st->count > SAMPLE_BYTES))
+        return 0;
+    uint32_t count = (uint32_t)min_u64(st->count, 1 + SAMPLE_BYTES / max_u64(size, 1));
+
+    for (uint32_t i = 0; i < count; i++)
+        oldest = min_u64(oldest, st->time_ms[i]);
+    if (hint_table_add(&st->table, c->target, c->partition, count, size * count, oldest) != 0)
         log_error("out of memory while counting the hints for %s", name_of(w, c->target));
     if (is_site(c->target))
         handoff_rescan(st->handoff, st->sites[c->target].datacenter,
                        ship_backlog_hint_ms(&st->sites[c->target], w, oldest));
-    return true;
+    return count;
 }
 
 /* Count a bounded piece. */
@@ -229,8 +226,14 @@ static void census_turn(struct worker *w)
                       err_text(rc));
             st->count = 0;
         }
-        if (mine) {
-            if (!count_batch(w))
+        if (mine && st->count > 0) {
+            uint32_t counted = count_batch(w);
+
+            if (counted < st->count) {
+                st->census.cursor = st->pos[counted];
+                rc = 0;
+            }
+            if (counted == 0)
                 return;
             steps += st->count / 8;
         }

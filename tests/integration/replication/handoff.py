@@ -129,6 +129,20 @@ def hints_beyond_the_cap_of_bytes_are_counted_and_writes_go_on():
 
 
 @background_case
+def one_large_value_does_not_exhaust_hint_bytes_after_a_restart():
+    c = small("hint_bytes=100mb")
+    with c.redis(1) as r:
+        first = r("SCAN", 0, "COUNT", 100)[1][0]  # also the first hint of its partition
+        equal(r("SET", first, os.urandom(2 << 20)), "OK")
+    eventually("all hints", lambda: total(c, "hints_pending") == 2000)
+    c.run("stop", 1)
+    c.run("start", 1, "--no-wait")
+    eventually("the hints are counted", lambda: total(c, "hints_pending") == 2000)
+    assert 2 << 20 < total(c, "hints_bytes") < 3 << 20, total(c, "hints_bytes")
+    c.destroy()
+
+
+@background_case
 def hints_that_are_too_old_are_dropped_and_counted():
     c = small("hint_age=1s")
     eventually("all expired", lambda: total(c, "hints_expired") == 2000 and total(c, "hints_pending") == 0)
