@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import json
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -157,9 +158,20 @@ def total(name, nodes):
     return sum(worker["counters"][name] for dump in dumps for worker in json.loads(dump)["workers"])
 
 
+def peer_sockets(node, other, port="dport"):
+    """The bytes that each open connection from a worker of `node` to one of `other` has received, by its addresses.
+    With "sport", those that `other` has opened."""
+    first = node.gossip_port + 1
+    text = subprocess.check_output(["ss", "-N", f"{TAG}-{node.k}", "-tinHO", "state", "established",
+                                    f"dst {address(other)} {port} >= :{first} {port} <= :{first + 1}"], text=True)
+    return {ends: int(n) for ends, n in re.findall(r"(\S+:\d+ +\S+:\d+) .*bytes_received:(\d+)", text)}
+
+
 def cut(net, nodes):
     """Part the halves. A suspect node still gets writes while its connection lasts, and their outcome is unknown."""
     net.link("down")
     eventually("both sides know", lambda: all(node.info().get("ring_members_alive") == "2" for node in nodes.values()))
     eventually("no write waits in an old connection",
                lambda: total("peer_links_ready", nodes.values()) == 2 * len(nodes))
+    eventually("nor in one that was opened on demand",
+               lambda: not any(peer_sockets(nodes[a], b) or peer_sockets(nodes[b], a) for a in (1, 2) for b in (3, 4)))
