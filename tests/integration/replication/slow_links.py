@@ -6,7 +6,7 @@ import subprocess
 
 from lib import Cluster, case, equal, eventually, finish, skip
 from lib_failover import counter
-from lib_net import TAG, cut, inside, ip, possible, start, total
+from lib_net import TAG, cut, inside, ip, peer_sockets, possible, start, total
 from lib_paged import OPTIONS, await_agreement, configure, fill, primaries
 
 if why_not := possible():
@@ -28,16 +28,25 @@ def keys_of(*numbers: int) -> list[str]:
         return [key for key in map(str, range(100)) if set(primaries(r, key)) >= set(numbers)]
 
 
+def local_bytes() -> dict[str, int]:
+    """What each connection between workers of the same side has received. It does not use the slow link."""
+    return {ends: n for k, neighbour in ((1, 2), (2, 1), (3, 4), (4, 3)) for port in ("sport", "dport")
+            for ends, n in peer_sockets(nodes[k], neighbour, port).items()}
+
+
 def heal() -> int:
     """Returns the bytes that have crossed until all hints are delivered. The receivers count them, because packet loss
     breaks some connections, and what their sockets had buffered never crosses."""
     eventually("there are hints", lambda: total("hints_pending", nodes.values()) > 0)
-    before = total("peer_bytes_in", nodes.values())
+    before, local_before = total("peer_bytes_in", nodes.values()), local_bytes()
     for device in ("xa", "xb"):
         limit(net.hub, device, "1mbit")
     net.link("up")
     eventually("the hints are delivered", lambda: total("hints_pending", nodes.values()) == 0, SECONDS)
-    return total("peer_bytes_in", nodes.values()) - before
+    local = sum(n - local_before.get(ends, 0) for ends, n in local_bytes().items())
+    received = total("peer_bytes_in", nodes.values()) - before
+    print(f"# the workers have received {received} bytes, {local} of them from their own side")
+    return received - local
 
 
 @case
@@ -59,13 +68,16 @@ def a_large_patch_is_delivered() -> None:
     r, key, value = nodes[1].connect(), keys_of(1, 3, 4)[-1], dice.randbytes(600_000)
     for device in ("xa", "xb"):
         limit(net.hub, device, "1gbit")
+    # A fallback that stood in from the first member on would have all pages, and need no patch.
+    eventually("all links are up", lambda: total("peer_links_ready", nodes.values()) == 6 * len(nodes))
     fill(r, "HSET", key, 66_000)  # too many for a fallback
     await_agreement(r, key)
     cut(net, nodes)
     r("HSET", key, "large", value)
     eventually("the fallback has a patch", lambda: total("collection_patches_sent", [nodes[1]]) > 0)
     sent = heal()
-    # Two primaries pull the page, and the patch is sent again after that.
+    # Two primaries pull the page, and the patch is sent again after that. If the patch arrives before its coordinator
+    # is reachable, it becomes a sibling, and the primaries exchange both versions of the page.
     assert sent < 6 * len(value), sent
     await_agreement(r, key)
     equal(nodes[4]("HSTRLEN", key, "large"), len(value))
@@ -98,10 +110,14 @@ def a_backlog_is_shipped_once() -> None:
         eventually("the links are up", lambda: all(counter(cluster, k, "peer_remote_links_ready") for k in (1, 2)))
         limit(f"{TAG}-1", "lo", "2mbit")  # each byte passes twice: to the relay, and from it
         assert counter(cluster, 1, "peer_bytes_out") < min(sizes)
+        breaks_before = counter(cluster, 1, "peer_link_downs")
         configure(cluster, [1], "datacenter_bandwidth", "0")
         eventually("the backlog is shipped", is_shipped, SECONDS)
         sent = counter(cluster, 1, "peer_bytes_out")
-        assert sent < 1.5 * sum(sizes), sent
+        # Packet loss may break the connection. What it had in flight is lost, and must be sent again.
+        breaks = counter(cluster, 1, "peer_link_downs") - breaks_before
+        print(f"# {sent} bytes are sent, and {breaks} connections have broken")
+        assert sent < (1.5 + breaks) * sum(sizes), (sent, breaks)
         equal([cluster.redis(2)("STRLEN", key) for key in range(len(sizes))], sizes)
         cluster.destroy()
 
