@@ -151,11 +151,24 @@ def together(nodes):
     return all(i.get("ring_ready") == "1" and i.get("ring_members_alive") == str(NODES) for i in infos)
 
 
-def total(name, nodes):
-    """The sum of a counter over the workers of these nodes."""
+def per_worker(name, nodes):
+    """A counter of each worker of these nodes, as last published."""
     dumps = (subprocess.check_output([os.path.join(BUILD, "clockwise-shmdump"), node.run_dir, "--json"])
              for node in nodes)
-    return sum(worker["counters"][name] for dump in dumps for worker in json.loads(dump)["workers"])
+    return [worker["counters"][name] for dump in dumps for worker in json.loads(dump)["workers"]]
+
+
+def total(name, nodes):
+    return sum(per_worker(name, nodes))
+
+
+def received_bytes(nodes):
+    """All that these nodes' workers have received from others by now. Each publishes its counter with a delay, and
+    heartbeats keep raising it."""
+    stale = per_worker("peer_bytes_in", nodes)
+    eventually("each worker has published its counters",
+               lambda: all(new > old for new, old in zip(per_worker("peer_bytes_in", nodes), stale)))
+    return total("peer_bytes_in", nodes)
 
 
 def peer_sockets(node, other, port="dport"):

@@ -6,7 +6,7 @@ import subprocess
 
 from lib import Cluster, case, equal, eventually, finish, skip
 from lib_failover import counter
-from lib_net import TAG, cut, inside, ip, peer_sockets, possible, start, total
+from lib_net import TAG, cut, inside, ip, peer_sockets, possible, received_bytes, start, total
 from lib_paged import OPTIONS, await_agreement, configure, fill, primaries
 
 if why_not := possible():
@@ -38,13 +38,13 @@ def heal() -> int:
     """Returns the bytes that have crossed until all hints are delivered. The receivers count them, because packet loss
     breaks some connections, and what their sockets had buffered never crosses."""
     eventually("there are hints", lambda: total("hints_pending", nodes.values()) > 0)
-    before, local_before = total("peer_bytes_in", nodes.values()), local_bytes()
+    before, local_before = received_bytes(nodes.values()), local_bytes()
     for device in ("xa", "xb"):
         limit(net.hub, device, "1mbit")
     net.link("up")
     eventually("the hints are delivered", lambda: total("hints_pending", nodes.values()) == 0, SECONDS)
     local = sum(n - local_before.get(ends, 0) for ends, n in local_bytes().items())
-    received = total("peer_bytes_in", nodes.values()) - before
+    received = received_bytes(nodes.values()) - before
     print(f"# the workers have received {received} bytes, {local} of them from their own side")
     return received - local
 
