@@ -286,6 +286,13 @@ static void adapt_window(struct handoff *h, const struct slot *slot, uint64_t no
     h->window_bytes = clamp_u64(bytes, FIRST_WINDOW_BYTES, HANDOFF_WINDOW_BYTES);
 }
 
+/* Congestion can stretch a transit far beyond what the pulls need once it is over, so the object's size bounds the pause. */
+static uint64_t pause_for_pulls_us(const struct slot *slot, uint64_t now_us)
+{
+    return min_u64(POSTPONED_TRANSITS * (now_us - slot->sent_us),
+                   POSTPONED_MOST_US + (uint64_t)slot->bytes * POSTPONED_US_PER_BYTE);
+}
+
 void handoff_receive(struct handoff *h, const struct msg_MERGED *m, uint64_t now_us)
 {
     uint32_t index = (uint32_t)(m->request & 0xffff);
@@ -307,7 +314,8 @@ void handoff_receive(struct handoff *h, const struct msg_MERGED *m, uint64_t now
         h->found--;
         h->postponed_bytes += slot->bytes;
         if (now_us > slot->sent_us + h->conf.timeout_ms * 1000ull)
-            h->retry_us[slot->member] = now_us + POSTPONED_TRANSITS * (now_us - slot->sent_us);
+            h->retry_us[slot->member] =
+                max_u64(h->retry_us[slot->member], now_us + pause_for_pulls_us(slot, now_us));
         release(h, slot);
         return;
     }

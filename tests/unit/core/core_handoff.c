@@ -461,11 +461,36 @@ static void a_new_view_repeats_nothing_on_a_slow_link(void **state)
     assert_int_equal(left(w), 0);
 }
 
+/* When the object is sent again, after its first copy took `transit_s` and the target had to pull its pages. */
+static uint64_t pause_s(bool large, uint64_t transit_s)
+{
+    struct world *w = world(8, 100000);
+    uint64_t now = 50000, answered = now + transit_s * 1000000;
+
+    w->large = large;
+    memset(w->hint + 1, 0, HINTS - 1);
+    for (; w->sent < 2; now += 50000) {
+        handoff_tick(w->h, w->saturated_us = now);
+        if (now == answered)
+            answer(w, 0, ERR_AGAIN, now);
+    }
+    return (now - answered) / 1000000;
+}
+
+static void the_pause_after_congestion_is_bounded_by_the_size_of_the_object(void **state)
+{
+    (void)state;
+    assert_int_equal(pause_s(true, 30), 120);
+    assert_int_equal(pause_s(true, 300), 8 + sizeof large_object / 10000);
+    assert_int_equal(pause_s(false, 30), 8);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_window_counts_bytes),
         cmocka_unit_test(a_new_view_repeats_nothing_on_a_slow_link),
+        cmocka_unit_test(the_pause_after_congestion_is_bounded_by_the_size_of_the_object),
         cmocka_unit_test(a_saturated_link_defers_the_timeout_but_not_for_ever),
         cmocka_unit_test(test_all_are_delivered_at_the_rate),
         cmocka_unit_test(test_a_rate_below_one_per_burst_holds),
