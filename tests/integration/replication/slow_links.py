@@ -6,7 +6,7 @@ import subprocess
 
 from lib import Cluster, case, equal, eventually, finish, skip
 from lib_failover import counter
-from lib_net import TAG, cut, inside, ip, peer_sockets, possible, received_bytes, start, total
+from lib_net import TAG, cut, inside, ip, peer_sockets, possible, received_bytes, start, together, total
 from lib_paged import OPTIONS, await_agreement, configure, fill, primaries
 
 if why_not := possible():
@@ -68,10 +68,15 @@ def a_large_patch_is_delivered() -> None:
     r, key, value = nodes[1].connect(), keys_of(1, 3, 4)[-1], dice.randbytes(600_000)
     for device in ("xa", "xb"):
         limit(net.hub, device, "1gbit")
-    # A fallback that stood in from the first member on would have all pages, and need no patch.
-    eventually("all links are up", lambda: total("peer_links_ready", nodes.values()) == 6 * len(nodes))
+    # A running fallback would stand in for a slow primary. It might then have all pages, and need no patch.
+    nodes[2].stop()
     fill(r, "HSET", key, 66_000)  # too many for a fallback
     await_agreement(r, key)
+    with inside(2):
+        nodes[2].launch()
+    eventually("the fallback is back", lambda: together(nodes))
+    eventually("all links are up", lambda: total("peer_links_ready", nodes.values()) == 6 * len(nodes))
+    equal(total("collection_pages_fetched", [nodes[2]]), 0)
     cut(net, nodes)
     r("HSET", key, "large", value)
     eventually("the fallback has a patch", lambda: total("collection_patches_sent", [nodes[1]]) > 0)
