@@ -323,7 +323,8 @@ static inline void kit_init_sized(struct kit *k, unsigned nodes, unsigned founde
     k->conf.suspicion_us = 5 * SECOND;
     k->conf.seed_count = founders;
     for (unsigned i = 0; i < founders; i++) {
-        snprintf(k->conf.seeds[i].address, sizeof k->conf.seeds[i].address, "10.0.0.%u", i);
+        snprintf(k->conf.seeds[i].address, sizeof k->conf.seeds[i].address, "10.0.0.%u",
+                 (uint8_t)i);
         k->conf.seeds[i].port = (uint16_t)(1000 + i);
     }
 }
