@@ -137,6 +137,7 @@ def one_large_value_does_not_exhaust_hint_bytes_after_a_restart():
     eventually("all hints", lambda: total(c, "hints_pending") == 2000)
     c.run("stop", 1)
     c.run("start", 1, "--no-wait")
+    eventually("node 1 is up", lambda: c.starts(1) == 2)
     eventually("the hints are counted", lambda: total(c, "hints_pending") == 2000)
     assert 2 << 20 < total(c, "hints_bytes") < 3 << 20, total(c, "hints_bytes")
     c.destroy()
