@@ -49,6 +49,7 @@ static int set_up(void **state)
     kit_dir(dir, sizeof dir);
     conf = kit_conf(dir);
     conf.btree_bytes = 1;
+    kit_ahead_us = 0; /* or the first busy journal would cause a flush */
     return 0;
 }
 
@@ -393,6 +394,8 @@ static void a_scan_pauses_among_deleted_rows_and_a_batch_of_hints_is_full(void *
             left--;
         }
     settle(start_ms);
+    assert_true(runs_of(LMDB_DATA).garbage > 0); /* no merge has dropped the deleted rows */
+    assert_true(runs_of(LMDB_HINTS).garbage > 0);
     assert_int_equal(
         store_hint_scan(store, P, target, &(struct position){0}, 10, count_hint, &count), 0);
     assert_int_equal(count, 10);
