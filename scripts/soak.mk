@@ -4,5 +4,5 @@
 SECONDS ?= 60
 
 .PHONY: soak
-soak: $(addprefix $(BUILD)/,$(PROGRAMS) clockwise-shmdump)
+soak: programs
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/soak/soak.py $(if $(SEED),--seed $(SEED)) --seconds $(SECONDS) $(SOAK)

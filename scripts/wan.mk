@@ -1,7 +1,7 @@
 # The network between the data centres of scripts/cluster: tests/wan/wan.h. It is not installed, and has no sanitizers.
 WAN_CC = $(CC) $(ALL_CPPFLAGS) -std=gnu11 $(WARN) $(CFLAGS) $(LDFLAGS)
 
-programs soak: $(BUILD)/wan-relay $(BUILD)/wan-shim.so
+programs: $(BUILD)/wan-relay $(BUILD)/wan-shim.so
 
 $(BUILD)/wan-relay: tests/wan/relay.c tests/wan/wan.h
 	@mkdir -p $(@D)
