@@ -18,7 +18,7 @@ static bool outage_fails_open; /* the directories are not in the cache */
 static unsigned failing_reads; /* an outage that ends before a probe can see it */
 static bool listing_fails;
 static const char *bad_files[2];
-static bool is_bad[1024]; /* by descriptor */
+static _Atomic bool is_bad[1024]; /* by descriptor, whose number the store's threads reuse */
 
 /* Before Linux 6.6, tmpfs refuses O_DIRECT. */
 int open(const char *path, int flags, ...)
@@ -30,10 +30,12 @@ int open(const char *path, int flags, ...)
 
     if (fd < 0)
         return -1;
-    assert_in_range(fd, 0, sizeof is_bad - 1);
-    is_bad[fd] = false;
+    bool bad = false;
+
     for (size_t i = 0; i < 2; i++)
-        is_bad[fd] |= bad_files[i] != NULL && strcmp(strrchr(path, '/') + 1, bad_files[i]) == 0;
+        bad |= bad_files[i] != NULL && strcmp(strrchr(path, '/') + 1, bad_files[i]) == 0;
+    assert_in_range(fd, 0, sizeof is_bad - 1);
+    is_bad[fd] = bad;
     return fd;
 }
 
