@@ -69,8 +69,8 @@ void raft_set_upgraded(struct raft *r, bool upgraded);
  * flight, and is exact for a learner. */
 void raft_snapshot_set_upgraded(struct raft *r, bool upgraded);
 
-/* Set while every node speaks PROTOCOL_RESUMED_SNAPSHOTS. Only then does a leader resume snapshots, give each a window,
- * and throttle the writers. */
+/* Set while every node speaks PROTOCOL_RESUMED_SNAPSHOTS. Only then does a leader resume snapshots, and give each a
+ * window. */
 void raft_snapshot_set_resumable(struct raft *r, bool resumable);
 
 /* Handle a message, or a heartbeat from a ping. `from` is the authenticated sender.

@@ -79,8 +79,7 @@ static bool throttles(const struct raft *r, const struct raft_peer *p)
 {
     const struct raft_copy *c = &p->copy;
 
-    if (c->debt <= allowance(r) || !r->snapshots_resume || p->down ||
-        r->now_ms >= c->advanced_ms + STALLED_MS)
+    if (c->debt <= allowance(r) || p->down || r->now_ms >= c->advanced_ms + STALLED_MS)
         return false;
     if (may_fall_behind(r, p))
         return !is_outrun(r, c);

@@ -472,6 +472,14 @@ static void a_lasting_debt_slows_the_writers_below_the_pace_of_the_receiver(void
     assert_in_range(write_for(3, 300), 99, 100);
 }
 
+static void writers_are_throttled_before_all_nodes_can_resume_snapshots(void **state)
+{
+    (void)state;
+    begin_endless_snapshot();
+    raft_snapshot_set_resumable(A->raft, false);
+    assert_in_range(write_for(10, 300), 30, 36);
+}
+
 static void a_slow_snapshot_lowers_the_floor_only_if_the_log_would_not_fit(void **state)
 {
     (void)state;
@@ -521,6 +529,7 @@ int main(void)
         TEST(writers_slow_down_to_the_pace_of_a_snapshot),
         TEST(a_crawling_receiver_leaves_the_writers_a_third_and_a_hung_one_all),
         TEST(a_lasting_debt_slows_the_writers_below_the_pace_of_the_receiver),
+        TEST(writers_are_throttled_before_all_nodes_can_resume_snapshots),
         TEST(a_slow_snapshot_lowers_the_floor_only_if_the_log_would_not_fit),
         TEST(only_a_long_catch_up_from_the_log_is_reported),
         TEST(a_step_back_in_time_begins_a_new_message),
