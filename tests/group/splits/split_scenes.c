@@ -1,5 +1,6 @@
 /* Splits in a healthy cluster, with races that chance seldom brings about, or outcomes that no history shows. */
 #include "tests/group/sharded.h"
+#include "tests/sim/excuse.h"
 
 #include <stdio.h>
 
@@ -100,19 +101,26 @@ static void write_to(uint32_t key)
     run_on(key < TXN_STRINGS ? TXN_DO_RPUSH : TXN_DO_SET, key);
 }
 
-/* The deletion of one key breaks the WATCH of an absent one in the same row of the deletion table. */
-static bool shares_deletion_row(uint32_t key)
+static uint64_t deletion_row_of(struct slice name)
 {
     struct data_state state =
         split_rows_state(wishes[world.group_count].nodes[0], world.group_count);
-    uint32_t count = 0;
+
+    return data_row_id(&state, name).low % DATA_SLOTS;
+}
+
+/* The deletion of one key breaks the WATCH of an absent one in the same row of the deletion table. The waiters delete
+ * their lists too. */
+static bool shares_deletion_row(uint32_t key)
+{
+    uint32_t last = (1u << world.shard_bits) - 1;
+    uint64_t row = deletion_row_of(txn_key_name(key));
 
     for (uint32_t k = 0; k < TXN_KEYS; k++)
-        count += (data_row_id(&state, txn_key_name(k)).low -
-                  data_row_id(&state, txn_key_name(key)).low) %
-                     DATA_SLOTS ==
-                 0;
-    return count > 1;
+        if (k != key && deletion_row_of(txn_key_name(k)) == row)
+            return true;
+    return deletion_row_of(slice_str(direct_key(last, 0))) == row ||
+           deletion_row_of(slice_str(direct_key(last - 1, 1))) == row;
 }
 
 static void check_watch(const struct txn *watch, uint32_t key, bool changed)
@@ -122,8 +130,10 @@ static void check_watch(const struct txn *watch, uint32_t key, bool changed)
                       .watch = watch,
                       .count = 1,
                       .commands = {{TXN_DO_EXISTS, (uint8_t)key, (uint8_t)key, 0, 0}}});
+    bool failed = slice_equal(exec->reply, slice_str("*-1\r\n"));
+    bool excused = excuse_if(EXCUSE_DELETION_ROW, failed && !changed && shares_deletion_row(key));
 
-    if (slice_equal(exec->reply, slice_str("*-1\r\n")) != changed && !shares_deletion_row(key))
+    if (failed != changed && !excused)
         world_fail("WATCH across a split: that of %c %s", 'a' + key,
                    changed ? "misses a change" : "fails without a change");
 }
