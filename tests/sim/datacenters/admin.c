@@ -197,6 +197,42 @@ static void commit(struct sim *s, const struct event *e)
         sim_after(s, sim_range(s, 0, dc_long_us(s) + SEC(3)), come_back, NULL, dc, 0);
 }
 
+/* Is the data centre's state an operator's commit that no surviving node has heard of? */
+static bool is_commit_lost(const struct sim *s, unsigned dc)
+{
+    uint8_t state = s->dcs->dc[dc].state;
+
+    for (unsigned n = 0; n < s->nodes; n++) {
+        const struct dc *own = dc_of(s, n);
+
+        if (n != own->dead && !own->destroyed && !dc_is_gone(own->state) &&
+            s->dcs->node[n].known.state[dc] == state)
+            return false;
+    }
+    return state == DATACENTER_JOINING || state == DATACENTER_LEAVING ||
+           state == DATACENTER_REMOVED;
+}
+
+static void repeat_commit(struct sim *s, const struct event *e)
+{
+    unsigned dc = (unsigned)e->a, n = node_in(s, any_dc(s));
+    uint8_t state = s->dcs->dc[dc].state;
+
+    if (!is_commit_lost(s, dc))
+        return;
+    if (may_commit(s, n, dc, state))
+        gossip_raise(s, n, dc, (enum datacenter_state)state);
+    else
+        sim_after(s, MS(200), repeat_commit, NULL, dc, 0);
+}
+
+void admin_repeat_lost_commits(struct sim *s)
+{
+    for (unsigned dc = 0; dc < s->dcs->count; dc++)
+        if (is_commit_lost(s, dc))
+            sim_after(s, SEC(1), repeat_commit, NULL, dc, 0);
+}
+
 /* A commit that only the destroyed data centre knows would have to be repeated. */
 static bool anchor_is_ready(const struct sim *s)
 {

@@ -145,6 +145,7 @@ static void kill_node(struct sim *s, unsigned n)
     for (unsigned k = 0; k < s->keys; k++)
         oracle_copy_lost(s, n, k);
     node_gossip(s, n, MEMBER_FAULTY);
+    admin_repeat_lost_commits(s);
 }
 
 bool change_commit(struct sim *s, unsigned n, enum change_kind kind, unsigned member)

@@ -169,6 +169,8 @@ void admin_switch_off(struct sim *s, unsigned dc);
 void admin_switch_on(struct sim *s, unsigned dc);
 /* A data centre's ring or state has changed: perhaps a fault follows. */
 void admin_aim(struct sim *s, unsigned dc);
+/* A node has died for good. The operator repeats each commit that it had told no other node. */
+void admin_repeat_lost_commits(struct sim *s);
 /* Plan the cuts and changes of a chaos that lasts so long. */
 void admin_start(struct sim *s, uint64_t duration);
 
