@@ -475,6 +475,8 @@ bool disk_crashed(struct worker *w, bool power)
     for (unsigned k = 0; k < w->sim->rows; k++) {
         if (!owns(w, k))
             continue;
+        if (d->live.object[k] != d->durable.object[k])
+            blob_set(&d->lost[k], d->live.object[k]);
         blob_set(&d->live.object[k], d->durable.object[k]);
         d->live.damaged[k] = d->durable.damaged[k];
         blob_set(&d->live.given[k], d->durable.given[k]);
@@ -532,8 +534,10 @@ void disk_wipe(struct sim *s, unsigned node)
     ASSERT(!s->node[node].up);
     image_copy(&d->live, &empty);
     image_copy(&d->durable, &empty);
-    for (unsigned k = 0; k < SIM_ROWS; k++)
+    for (unsigned k = 0; k < SIM_ROWS; k++) {
         blob_set(&d->flushed[k], NULL);
+        blob_set(&d->lost[k], NULL);
+    }
     for (unsigned k = 0; k < s->keys; k++)
         pages_erase(s, node, k);
     oracle_disk_replaced(s, node);

@@ -160,6 +160,7 @@ static inline bool image_has_hint(const struct image *image, unsigned target, un
 struct disk {
     struct image live, durable;
     struct blob *flushed[SIM_ROWS]; /* what trees are made of */
+    struct blob *lost[SIM_ROWS];    /* the last object that a crash has taken before its sync */
     uint64_t stored_us[SIM_ROWS];   /* when the record was last written */
     uint64_t mended_us[SIM_ROWS];   /* when a damaged record last went, or was written anew */
     uint64_t dirty_ms[SIM_ROWS];    /* wall time of the first write that is not flushed; 0: none */

@@ -1,4 +1,5 @@
 /* When may a node remove its hint for another node? */
+#include "tests/sim/excuse.h"
 #include "tests/sim/sim.h"
 
 /* Will a node that has the object do without a hint for the target? That may be no replica; or it is a new one,
@@ -55,8 +56,13 @@ void oracle_hint_gone(struct sim *s, unsigned node, unsigned target, unsigned ke
         return;
     /* What the target has purged it says that it knows. Such a delete is older than any hint, but it may have taken
      * the place of what the hint was for: that was damaged here, and anti-entropy brought the delete. */
-    if (!oracle_covers(s, key, from->object[key], has->object[key]) &&
-        !check_buried(s, key, from->object[key]))
+    bool lacks = !oracle_covers(s, key, from->object[key], has->object[key]) &&
+                 !check_buried(s, key, from->object[key]);
+    /* An early acknowledgement can arrive after the power cut that has taken its object. */
+    bool was_lost =
+        lacks && s->options.early && oracle_covers(s, key, from->object[key], to->lost[key]);
+
+    if (!excuse_if(EXCUSE_UNSYNCED_HINT, was_lost) && lacks)
         sim_fail(s, "%s: node %u removes its hint for node %u, which does not have the object",
                  s->key[key].name, node, target);
 }
