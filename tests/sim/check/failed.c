@@ -174,6 +174,28 @@ static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t w
     return false;
 }
 
+/* A change waits for no node that it replaces or force-removes. If one still runs and hears of a phase late, the
+ * replicas refuse its requests. */
+static bool has_met_lagging_removed_node(const struct sim *s, const struct request *r)
+{
+    unsigned p = s->key[r->key].partition;
+
+    for (unsigned n = 0; n < s->nodes && s->ring != NULL; n++) {
+        const struct ring_view *own = &s->node[n].view;
+        bool lags = s->ring->node[n].phase_since[p] >= r->accepted_at;
+        uint32_t coordinators = 1u << r->node | owners_in(s, n, &s->node[n].index.walk[p]) |
+                                owners_in(s, n, &s->node[n].index.other[p]);
+
+        if (own->members[n].going != MEMBER_GONE || (coordinators >> n & 1) == 0)
+            continue;
+        for (const struct node *o = s->node; o < s->node + s->nodes; o++)
+            lags |= ring_compare(&o->view, own) > 0 || o->view.phase[p] > own->phase[p] + 1;
+        if (lags)
+            return true;
+    }
+    return false;
+}
+
 /* Has a node moved the partition by a ring change that a later or a concurrent one has replaced elsewhere? */
 static bool has_met_overtaken_change(const struct sim *s, const struct request *r, uint32_t well)
 {
@@ -240,6 +262,8 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         !excuse_if(EXCUSE_STALLED_PULL, pages_pull_stalled_since(s, r->key, r->accepted_at)) &&
         !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r) && lacks_owner(s, r, well)) &&
         !excuse_if(EXCUSE_OVERTAKEN_RING, has_met_overtaken_change(s, r, well)) &&
+        !excuse_if(EXCUSE_REMOVED_NODE,
+                   has_met_ring_change(s, r) && has_met_lagging_removed_node(s, r)) &&
         !excuse_if(EXCUSE_OLDER_RING, has_newer_fallback(s, r, well)) &&
         !excuse_if(EXCUSE_LOST_PAGE, damaged > 0 && damaged == primaries))
         sim_fail(s,
