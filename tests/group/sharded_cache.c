@@ -183,6 +183,34 @@ static void count_a_shard_that_is_down(void)
                    "the groups have not reached the wanted members after a drill");
 }
 
+static void set_disks_full(uint32_t group, bool full)
+{
+    for (uint32_t i = 0; i < wishes[group].count; i++) {
+        struct memory_disk_faults *f =
+            memory_disk_faults(wishes[group].nodes[i]->replicas[group].disk);
+
+        f->nearly_full = f->full = full;
+    }
+}
+
+/* The shard with the oldest keys has no room to log their eviction. It and the ledger must not ask each other in a loop. */
+static void evict_from_a_full_disk(uint32_t shard)
+{
+    uint32_t group = group_of_shard(world.group_count, shard).number;
+
+    progress_await(progress_converged,
+                   "the groups have not reached the wanted members before a drill");
+    set_disks_full(group, true);
+    for (uint32_t i = 0; i < 4; i++)
+        direct_await(send_value(direct_worker(), shard + 1, 2 * TTL_S));
+    world_run(ELECTION_MS);
+    set_disks_full(group, false);
+    world_run(SILENCE_MS);
+    progress_await(progress_converged,
+                   "the groups have not reached the wanted members after a drill");
+    check_bytes(MAXMEMORY / 2, MAXMEMORY);
+}
+
 static void evict_from_an_idle_shard(void)
 {
     static const uint64_t policies[] = {DATA_ALLKEYS_LRU, DATA_ALLKEYS_LFU, DATA_VOLATILE_LRU,
@@ -197,6 +225,7 @@ static void evict_from_an_idle_shard(void)
     check_bytes(MAXMEMORY - 2 * VALUE_BYTES, MAXMEMORY);
     if (state_of(idle + 1).keys != 3 * CAPACITY / 4)
         world_fail("shared maxmemory: a new key is evicted before the old keys of another shard");
+    evict_from_a_full_disk(idle);
 }
 
 /* Returns whether a write was refused. */

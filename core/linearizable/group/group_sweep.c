@@ -307,7 +307,7 @@ static uint64_t run_job(struct round *round, enum group_job job)
 
     if (b->set->now_ms >= l->jobs[job].resume_ms) {
         struct round before = *round;
-        uint64_t deleted_before = b->deleted;
+        uint64_t deleted_before = b->deleted, evict_bytes = l->data.quota.evict_bytes;
         uint32_t most = begin_step(b, job, &txn);
         uint64_t delay_ms = steps[job](round, &txn, most);
 
@@ -317,6 +317,9 @@ static uint64_t run_job(struct round *round, enum group_job job)
             return delay_ms;
         }
         *round = before;
+        /* If an undone eviction counted as finished, the ledger would ask again at once. */
+        if (!GROUP_BUG(SHARD_QUOTA_REPORTS_UNDONE))
+            l->data.quota.evict_bytes = evict_bytes;
         round->gave_up |= txn.error == -ERR_AGAIN;
         /* A disk that has no room for the step, or cannot read its rows, must not stop the requests. */
         if (txn.error != -ERR_COLD)
