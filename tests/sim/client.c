@@ -10,6 +10,7 @@
 #include "base/number.h"
 #include "core/protocol.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>

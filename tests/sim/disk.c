@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>

@@ -10,6 +10,7 @@
 #include "core/coord/coord_event.h"
 #include "core/coord/ship_gaps.h"
 #include "core/large/large_impl.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 

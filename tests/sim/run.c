@@ -6,6 +6,7 @@
 #include "core/protocol.h"
 #include "core/ring/claim.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 #include "tests/sim/repair.h"

@@ -7,6 +7,7 @@
 #include "core/object/object_codec.h"
 #include "core/object/object_patch.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/pages.h"
 #include "tests/sim/ring.h"
 

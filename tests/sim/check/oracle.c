@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/mergeable/history.h"
 
 #include <stdlib.h>
 

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "core/protocol.h"
 #include "core/ring/claim.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/pages.h"
 
 #include <stdlib.h>

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/mergeable.h"
 
 /* Keys of sim_make_keys(). */

@@ -6,6 +6,7 @@
 #include "core/object/object_codec.h"
 #include "core/object/object_patch.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/watch.h"
 #include "tests/sim/pages.h"
 

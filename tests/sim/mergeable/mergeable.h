@@ -10,6 +10,7 @@
 #ifndef CLOCKWISE_TESTS_SIM_MERGEABLE_MERGEABLE_H
 #define CLOCKWISE_TESTS_SIM_MERGEABLE_MERGEABLE_H
 
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/model.h"
 
 /* What the requests for one key are like. */

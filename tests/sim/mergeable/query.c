@@ -7,6 +7,7 @@
 #include "core/linearizable/data/data_request.h"
 #include "core/object/object_mergeable.h"
 #include "tests/sim/datacenters/datacenters.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/watch.h"
 #include "tests/sim/pages.h"
 
