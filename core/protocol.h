@@ -8,7 +8,7 @@
 #include <stdint.h>
 
 #define PROTOCOL_OLDEST 1 /* that this build speaks */
-#define PROTOCOL_NEWEST 9
+#define PROTOCOL_NEWEST 10
 
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */
 #define PROTOCOL_SHOW    2 /* the first version that knows SHOW and SHOWN */
@@ -185,6 +185,13 @@
 #define PROTOCOL_TREE_DIFFS 9
 /* The first version that pages a collection from 3 KiB on, in smaller pages. */
 #define PROTOCOL_SMALL_PAGES 9
+
+/* The first version in which every member says which partitions it stores, before tombstones are purged. */
+#define PROTOCOL_CENSUS 10
+/* The first version in which members remember each other's starts, and so detect an old disk. */
+#define PROTOCOL_STARTS 10
+/* The first version in which a worker reports the live keys of all its vnodes at once. */
+#define PROTOCOL_KEY_COUNTS 10
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -7,7 +7,8 @@ RELEASE_5 := 66eaa3c
 RELEASE_6 := 347237b
 RELEASE_7 := 8f7a61e
 RELEASE_8 := 1cd680e
-RELEASES  := 2 3 4 5 6 7 8
+RELEASE_9 := 80946d99
+RELEASES  := 2 3 4 5 6 7 8 9
 
 # The releases to build and test: some of these numbers, "last", "recent" for the last two, or "all".
 UPGRADE_FROM ?= all
@@ -19,7 +20,7 @@ CHOSEN_RELEASES  = $(foreach n,$(or $(UPGRADE_FROM),all),$(or $(RELEASES_$(n)),$
 
 RELEASE_PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-shmdump
 # The releases whose backups are tested.
-$(foreach n,5 6 7 8,build/release-$(RELEASE_$(n))/built): RELEASE_PROGRAMS += clockwise
+$(foreach n,5 6 7 8 9,build/release-$(RELEASE_$(n))/built): RELEASE_PROGRAMS += clockwise
 
 # Unpack the commit that is the rule's stem into the target's folder.
 define unpack_release
