@@ -89,6 +89,8 @@ struct member {
     uint8_t site;     /* in a view: the index of its data centre; 0 is the local one */
     uint8_t degraded; /* in a view, for the local data centre: enum degraded_cause */
     uint8_t lost;     /* in a view: it holds no standby any more (core/member/standby_watch.h) */
+    /* In a view: MEMBER_LEFT, but it has not handed off all its data yet, whether it is up or not */
+    uint8_t unfinished, spare;
     uint16_t sentinel_port; /* 0: none */
     struct member_client client;
 };
