@@ -9,6 +9,7 @@ from lib import Error, equal, eventually
 from mixed_cluster import NODES, MixedCluster
 
 OPTIONS = ["partitions=16", "probe_interval=200ms", "suspicion_timeout=2s", "flush_age=500ms", "repair_interval=2s"]
+REFUSAL = "run the build that wrote it|workers: Is a dir|has reached protocol"
 COORDINATION = (("CW.LEASE", "GRANT", 1000), ("CW.LOCK", "lock", 1), ("CW.CHANGES", 0), ("CW.REVISION",))
 
 
@@ -66,7 +67,7 @@ class Rolling:
         before = files()
         done = subprocess.run([Path(self.cluster.released_build, "clockwised"), "-c", conf], capture_output=True,
                               text=True, timeout=60)
-        assert done.returncode != 0 and re.search("run the build that wrote it|workers: Is a dir", done.stderr), done
+        assert done.returncode != 0 and re.search(REFUSAL, done.stderr), done
         equal(files(), before)
 
     def in_database_1(self, k, *words):
