@@ -516,16 +516,10 @@ struct liveness coord_liveness(const struct coord *c, const struct request *r, u
  * damaged): nothing has happened and nobody was answered. */
 int coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_PUT *put);
-/* Who has answered the read before a write? */
-enum coord_heard {
-    HEARD_PRIMARY,   /* or the write needs no read */
-    HEARD_FALLBACKS, /* some of which have the key */
-    HEARD_NO_COPY    /* only fallbacks, and none has the key */
-};
 /* Like coord_put_here(), for a write with PUT_READ_FIRST whose read is done. `confirmed`: a digest that enough replicas
- * hold, or 0. It may return a wait_reason. */
+ * hold, or 0. A write that needs no read counts as having heard a primary. It may return a wait_reason. */
 int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
-                         const struct msg_PUT *put, uint64_t confirmed, enum coord_heard heard);
+                         const struct msg_PUT *put, uint64_t confirmed, bool heard_primary);
 /* Replicate an object that the own vnode holds, as if it had just been written here. There must be room for the request. */
 void coord_put_replicate(struct coord *c, const struct asker *asker, const struct place *place,
                          struct slice key, struct slice object, struct dot dot);

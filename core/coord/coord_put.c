@@ -30,7 +30,7 @@ struct job {
     uint64_t confirmed;          /* see coord_put_after_read() */
     struct coord_update *update; /* NULL unless the write changes a mergeable state */
     bool was_mergeable, becomes_mergeable, is_paged;
-    enum coord_heard heard;
+    bool heard_primary;
 };
 
 static void answer(struct coord *c, const struct job *job, int status)
@@ -92,6 +92,9 @@ static bool plan(struct coord *c, struct job *job)
     job->flags = existed ? PUT_EXISTED : 0;
     job->write.expiry_ms = put->expiry;
     job->write.value = put->value;
+    /* If nothing is written, the primaries may still have the key, or a TTL. An update that runs decides again. */
+    if (job->update != NULL)
+        job->update->needs_primary = put->op != PUT_SET && (!existed || winner.expiry_ms == 0);
     if (!existed && (put->op == PUT_EXPIRE || (put->flags & PUT_IF_EXISTS) != 0) &&
         !deletes_expired(c, put))
         return false;
@@ -234,6 +237,17 @@ static int make_nothing(struct coord *c, struct job *job)
     return buf_append(c->scratch_a, job->old.data, job->old.len);
 }
 
+/* Fail the update if one of its removals might not take effect on the primaries. */
+static bool refuse_removal(struct coord *c, const struct job *job)
+{
+    if (job->heard_primary || !job->update->needs_primary || COORD_BUG(FALLBACKS_REMOVE_UNSEEN))
+        return false;
+    struct coord_reply refusal = coord_update_refusal(job->put);
+
+    coord_answer_put(c, job->asker, &refusal);
+    return true;
+}
+
 /* Before format 2, a change of expiry writes the value again as a new version. */
 static bool changes_expiry_in_place(const struct coord *c, const struct job *job)
 {
@@ -300,7 +314,7 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (has_wrong_type(c, put))
         return -ERR_WRONGTYPE;
     if (coord_update_applies(&c->mine, put)) {
-        if (job->heard != HEARD_PRIMARY && coord_update_keeps_old_value(c, put)) {
+        if (!job->heard_primary && coord_update_keeps_old_value(c, put)) {
             coord_answer_put(c, job->asker, &COORD_UNPROVEN);
             return 1;
         }
@@ -320,7 +334,7 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
         job->write.seen = &c->seen;
     }
     if (!plan(c, job))
-        return make_nothing(c, job);
+        return job->update != NULL && refuse_removal(c, job) ? 1 : make_nothing(c, job);
     job->write.time = hlc_now(&c->hlc, c->wall_ms);
     if (changes_expiry_in_place(c, job)) {
         job->flags |= PUT_APPLIED;
@@ -332,11 +346,9 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     job->write.sibling_limit = c->conf.sibling_limit;
     job->write.sibling_bytes = LIMIT_SIBLING_BYTES;
     rc = apply(c, job);
-    if (rc == COORD_NOT_REMOVED && job->heard == HEARD_NO_COPY) {
-        coord_answer_put(c, job->asker, &COORD_UNPROVEN);
+    if (job->update != NULL && (rc == 0 || rc == COORD_UNCHANGED) && refuse_removal(c, job))
         return 1;
-    }
-    if (rc == COORD_UNCHANGED || rc == COORD_NOT_REMOVED)
+    if (rc == COORD_UNCHANGED)
         return make_nothing(c, job);
     if (rc < 0)
         return rc;
@@ -525,8 +537,7 @@ int coord_put_here(struct coord *c, const struct asker *asker, const struct plac
 {
     if ((put->flags & PUT_READ_FIRST) == 0) {
         bool waits = c->cold.ordered > 0 && coord_cold_has_write(c, &place->pos);
-        int rc = waits ? WAIT_EARLIER_WRITE
-                       : coord_put_after_read(c, asker, place, put, 0, HEARD_PRIMARY);
+        int rc = waits ? WAIT_EARLIER_WRITE : coord_put_after_read(c, asker, place, put, 0, true);
 
         return wait_is_needed(rc) ? coord_cold_put(c, rc, asker, place, put) : rc;
     }
@@ -618,14 +629,14 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
 }
 
 int coord_put_after_read(struct coord *c, const struct asker *asker, const struct place *place,
-                         const struct msg_PUT *put, uint64_t confirmed, enum coord_heard heard)
+                         const struct msg_PUT *put, uint64_t confirmed, bool heard_primary)
 {
     struct job job = {.asker = asker,
                       .place = place,
                       .put = put,
                       .acks = is_synced(place, put) ? &c->syncs : &c->acks,
                       .confirmed = confirmed,
-                      .heard = heard};
+                      .heard_primary = heard_primary};
     struct coord_update update;
     int rc = carry_out(c, &job, &update);
 

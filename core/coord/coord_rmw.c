@@ -172,10 +172,8 @@ static int write_here(struct coord *c, const struct asker *asker, const struct p
         return coord_rmw_begin(c, asker, place, put);
     if (rmw->merge_error != 0 && (put->flags & PUT_FULL_ANYHOW) == 0)
         return rmw->merge_error;
-    enum coord_heard heard = rmw->heard_primary ? HEARD_PRIMARY
-                             : rmw->found       ? HEARD_FALLBACKS
-                                                : HEARD_NO_COPY;
-    int rc = coord_put_after_read(c, asker, place, put, confirms ? rmw->confirmed : 0, heard);
+    int rc = coord_put_after_read(c, asker, place, put, confirms ? rmw->confirmed : 0,
+                                  rmw->heard_primary);
 
     /* The own replica is behind because it could not store what the read found. */
     return rc == -ERR_STALE && rmw->merge_error != 0 ? rmw->merge_error : rc;

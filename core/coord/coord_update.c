@@ -2,6 +2,7 @@
 #include "core/coord/coord_update.h"
 
 #include "base/err.h"
+#include "core/coord/coord_rmw.h"
 #include "core/large/large_command.h"
 #include "core/protocol.h"
 #include "core/update/update.h"
@@ -49,6 +50,8 @@ static int execute(struct coord *c, uint32_t partition, const struct msg_PUT *pu
     key->run_script = c->host.run_script;
     key->script_arg = c->host.arg;
     if (put->op != PUT_UPDATE) {
+        if (w->tombstone || (key->state.type == MERGEABLE_NONE && put->op == PUT_EXPIRE))
+            update_note_removal(key);
         if (key->state.type == MERGEABLE_NONE && put->op == PUT_EXPIRE)
             return COORD_UNCHANGED;
         if (key->state.type == MERGEABLE_NONE && put->flags & PUT_KEEP_TTL)
@@ -57,7 +60,7 @@ static int execute(struct coord *c, uint32_t partition, const struct msg_PUT *pu
     } else if (update_execute(key, 1, put->value, true, write->now_ms, write->time, reply) != 0) {
         return failed_on_page(&key->state) ? key->state.error : COORD_UNCHANGED;
     } else if (!key->state.changed) {
-        return key->removes ? COORD_NOT_REMOVED : COORD_UNCHANGED;
+        return COORD_UNCHANGED;
     }
     if (coord_standing(c, partition, &horizon_ms) != STANDING_WHOLE)
         horizon_ms = 0;
@@ -75,8 +78,11 @@ int coord_update_execute(void *arg, uint32_t partition, struct update_key *key,
                          struct large_command *command)
 {
     struct msg_PUT put = {.op = PUT_UPDATE, .key = command->key, .value = command->request};
+    int rc =
+        execute(arg, partition, &put, key, &command->value, &command->reply, &command->sibling);
 
-    return execute(arg, partition, &put, key, &command->value, &command->reply, &command->sibling);
+    command->needs_primary = key->needs_primary;
+    return rc;
 }
 
 /* The sibling gets the job's dot. Its time is the present, which the tombstone horizon cannot have passed. */
@@ -90,6 +96,7 @@ static int take_result(const struct large_command *done, struct coord_update *up
     w->expiry_ms = done->sibling.expiry_ms;
     w->mergeable = done->sibling.mergeable;
     w->tombstone = done->sibling.tombstone;
+    update->needs_primary = done->needs_primary;
     return update->reply.failed ? -ERR_NOMEM : done->status;
 }
 
@@ -115,6 +122,7 @@ static int apply_directly(struct coord *c, const struct place *place, const stru
     if (rc == 0) {
         update->was_empty = put->op != PUT_UPDATE && key.state.type == MERGEABLE_NONE;
         rc = execute(c, place->partition, put, &key, &update->value, &update->reply, w);
+        update->needs_primary = key.needs_primary;
     }
     if (rc < 0)
         rc = large_command_fail(c->large, &place->pos, &c->mine, &key, put->value, rc);
@@ -138,6 +146,15 @@ int coord_update_apply(struct coord *c, const struct place *place, const struct 
     if (done == NULL)
         return apply_directly(c, place, put, update, w);
     return done->status < 0 ? done->status : take_result(done, update, w);
+}
+
+/* After an error in the reply, the sender splits its batch, so the additions in it succeed. A status would fail them all. */
+struct coord_reply coord_update_refusal(const struct msg_PUT *put)
+{
+    if (put->op == PUT_UPDATE && update_is_batch(put->value))
+        return (struct coord_reply){.context =
+                                        slice_str("-NOQUORUM a removal needs a primary\r\n")};
+    return COORD_UNPROVEN;
 }
 
 void coord_update_free(struct coord_update *update)

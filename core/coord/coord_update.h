@@ -13,6 +13,7 @@ struct coord_update {
     struct buf value;      /* of the new sibling */
     struct resp_out reply; /* to PUT_UPDATE */
     bool was_empty;        /* the joined state; object_winner() may have estimated otherwise */
+    bool needs_primary;    /* as in struct update_key */
 };
 
 /* A write with a context replaces siblings, whatever they hold. */
@@ -28,10 +29,12 @@ bool coord_update_keeps_old_value(const struct coord *c, const struct msg_PUT *p
 /* Apply the request to the state of c->mine. *w has a dot and a time, and is the write that a plain key would
  * get. It becomes the write of the new state.
  * Returns 0, COORD_UNCHANGED if there is nothing to write, a wait_reason or an error. */
-#define COORD_UNCHANGED   2
-#define COORD_NOT_REMOVED 3 /* likewise, with update_key.removes */
+#define COORD_UNCHANGED 2
 int coord_update_apply(struct coord *c, const struct place *place, const struct msg_PUT *put,
                        struct coord_update *update, struct object_write *w);
+
+/* The answer to a request with `needs_primary` whose read has heard no primary. */
+struct coord_reply coord_update_refusal(const struct msg_PUT *put);
 
 /* For large_hooks.update. `arg` is the coordinator. */
 int coord_update_execute(void *arg, uint32_t partition, struct update_key *key,

@@ -22,6 +22,7 @@ struct large_command {
     struct resp_out reply;
     struct buf value; /* of the sibling */
     struct object_write sibling;
+    bool needs_primary; /* as in struct update_key */
 };
 
 /* Run a request that only reads, directly or by starting a job. It invalidates `own`. */

@@ -73,7 +73,6 @@ static void *open_key(struct data_txn *txn, struct slice name, struct data_head 
     struct mergeable *s = &key->state;
 
     h->opened = key;
-    key->removes = txn->removes;
     if (s->paged != NULL)
         txn->read_limit = PAGED_READ_BYTES;
     data_txn_charge(txn, COMMAND_COST * update_inline_cells(s));
@@ -103,6 +102,18 @@ static void clear(void *value)
 
     update_ranks_outdate(key);
     mergeable_clear(&key->state);
+}
+
+void update_note_removal(struct update_key *key)
+{
+    const struct mergeable *s = &key->state;
+
+    key->needs_primary |= s->type != MERGEABLE_STRING || !s->has_base || s->cell_count > 0;
+}
+
+static void note_removal(void *value)
+{
+    update_note_removal(value);
 }
 
 static void write_member(struct data_txn *txn, struct update_key *key, enum data_type type,
@@ -379,12 +390,18 @@ void update_reply_too_large(const struct mergeable *s, struct resp_out *reply, i
                 LIMIT_MERGEABLE, LIMIT_MERGEABLE_CELLS);
 }
 
+bool update_is_batch(struct slice request)
+{
+    return request.len > 0 && request.data[0] == DATA_REQUEST_BATCH;
+}
+
 int update_execute(struct update_key *keys, uint32_t count, struct slice request, bool may_write,
                    uint64_t now_ms, uint64_t seed, struct resp_out *reply)
 {
     static const struct data_lender lender = {.open_key = open_key,
                                               .set_expiry = set_expiry,
                                               .clear = clear,
+                                              .note_removal = note_removal,
                                               .set_string = set_string,
                                               .find = find,
                                               .at = update_ranks_at,
@@ -394,7 +411,7 @@ int update_execute(struct update_key *keys, uint32_t count, struct slice request
                                               .remove = remove_member};
     struct host host = {.keys = keys, .count = count, .now_ms = now_ms};
 
-    host.is_batch = count == 1 && request.len > 0 && request.data[0] == DATA_REQUEST_BATCH;
+    host.is_batch = count == 1 && update_is_batch(request);
     if (host.is_batch)
         host.now_ns = keys->now_ns;
     rand_seed(&host.rand, seed);

@@ -175,6 +175,7 @@ CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script
 PAUSED_SCRIPT_STORED 6 --scene relaxed : despite pauses
 SCRIPT_ASSIGNS 6 --scene relaxed : after a partition
+FALLBACKS_REMOVE_UNSEEN 6 --scene blind-removal : fallbacks do not refuse removal
 WATERMARK_IS_LOCAL 6 --scene cut : the watermark of node .* in partition .* omits node
 WATERMARK_SKIPS_CUT 6 --scene cut : the watermark of node .* in partition .* omits node
 WATERMARK_SKIPS_JOINING 6 --scene join : the watermark of node .* in partition .* omits node

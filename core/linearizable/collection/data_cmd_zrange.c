@@ -212,6 +212,7 @@ static void count_range(struct data_call *call, enum range_kind kind, bool remov
         return;
     struct span span = resolve(&zset, &range);
     if (remove) {
+        data_key_note_removal(call->txn, &zset.key);
         collection_remove(&zset, span.rank, span.count);
         collection_save(&zset, call->command->name);
     }

@@ -145,7 +145,6 @@ struct data_txn {
 
     /* The current command adds to a number. A lender may read this. */
     bool increments;
-    bool removes; /* likewise; this or an earlier command deletes a key or changes its expiry */
 
     /* A write, or a command with CMD_KEYSPACE or CMD_COORDINATION, depends on the whole log (enum data_dependency). It sets this if it
      * needs only its rows, and what it has passed to data_txn_depend(). */

@@ -324,6 +324,7 @@ void data_call_set_expiry(struct data_call *call, struct data_key *key, int64_t 
 {
     ASSERT(key->stored);
     if (expiry_ms <= (int64_t)data_key_expiry_time(call->txn)) {
+        data_key_note_removal(call->txn, key);
         data_key_delete(call->txn, key);
         data_key_notify(call->txn, 'g', "del", key->name);
         return;

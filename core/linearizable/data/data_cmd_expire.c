@@ -26,11 +26,12 @@ static void expire(struct data_call *call, enum data_time_unit unit)
     if (!data_call_expire_conditions(call, call->argc, &conditions) ||
         !data_call_expiry(call, 2, unit, false, &expiry_ms))
         return;
-    call->txn->removes = true;
     bool applies = data_key_lookup(call->txn, call->argv[1], &key) &&
                    data_options_allow_expiry(conditions, (int64_t)key.head.expiry_ms, expiry_ms);
     if (applies)
         data_call_set_expiry(call, &key, expiry_ms);
+    else if (key.head.expiry_ms == 0)
+        data_key_note_removal(call->txn, &key);
     resp_integer(call->reply, applies);
 }
 
@@ -95,13 +96,14 @@ void data_cmd_persist(struct data_call *call)
 {
     struct data_key key;
 
-    call->txn->removes = true;
     bool applies = data_key_lookup(call->txn, call->argv[1], &key) && key.head.expiry_ms != 0;
 
     if (applies) {
         key.head.expiry_ms = 0;
         data_key_save(call->txn, &key);
         data_key_notify(call->txn, 'g', "persist", key.name);
+    } else {
+        data_key_note_removal(call->txn, &key);
     }
     resp_integer(call->reply, applies);
 }

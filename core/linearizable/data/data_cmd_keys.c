@@ -10,9 +10,11 @@ void data_cmd_del(struct data_call *call)
     struct data_key key;
     int64_t count = 0;
 
-    call->txn->removes = true;
     DATA_FOR_ELEMENTS (i, call, 1, 1) {
-        if (data_key_lookup_summary(call->txn, call->argv[i], &key)) {
+        bool exists = data_key_lookup_summary(call->txn, call->argv[i], &key);
+
+        data_key_note_removal(call->txn, &key);
+        if (exists) {
             data_key_delete(call->txn, &key);
             data_key_notify(call->txn, 'g', "del", key.name);
             count++;

@@ -171,10 +171,10 @@ void data_cmd_getdel(struct data_call *call)
 {
     struct data_key key;
 
-    call->txn->removes = true;
     data_key_read(call->txn, call->argv[1], &key);
     if (!data_call_check_type(call, &key, DATA_STRING))
         return;
+    data_key_note_removal(call->txn, &key);
     reply_value(call, &key);
     if (key.stored) {
         data_key_delete(call->txn, &key);
@@ -232,7 +232,6 @@ void data_cmd_getex(struct data_call *call)
             return;
         }
     }
-    call->txn->removes |= call->argc > 2;
     data_key_read(call->txn, call->argv[1], &key);
     if (!data_call_check_type(call, &key, DATA_STRING))
         return;
@@ -246,6 +245,8 @@ void data_cmd_getex(struct data_call *call)
         key.head.expiry_ms = 0;
         data_key_save(call->txn, &key);
         data_key_notify(call->txn, 'g', "persist", key.name);
+    } else if (call->argc > 2) {
+        data_key_note_removal(call->txn, &key);
     }
 }
 

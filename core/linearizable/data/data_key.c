@@ -472,6 +472,12 @@ void data_key_delete(struct data_txn *txn, struct data_key *key)
     set_absent(key);
 }
 
+void data_key_note_removal(struct data_txn *txn, const struct data_key *key)
+{
+    if (key->lent != NULL)
+        txn->keyspace->lender->note_removal(key->lent);
+}
+
 void data_key_flush(struct data_txn *txn)
 {
     struct data_state *state = &txn->state;

@@ -23,6 +23,7 @@ struct data_lender {
                       struct slice *string);
     void (*set_expiry)(void *value, uint64_t expiry_ms);
     void (*clear)(void *value);
+    void (*note_removal)(void *value); /* see data_key_note_removal() */
 
     /* Replace the value by a string. If txn->increments is set, the string is the result of an increment. */
     void (*set_string)(struct data_txn *txn, void *value, struct slice string);

@@ -68,19 +68,73 @@ def they_never_report_a_larger_one_as_empty() -> None:
             equal(r("HLEN", "{key}absent"), 0)
 
 
+SCRIPT = "for i = 1, ARGV[1] do end return redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3))"
+Command = tuple[object, ...]
+
+
+def removals(key: str) -> list[Command]:
+    """Each would leave the member "old" of a sorted set at the primaries, or its TTL."""
+    return [("DEL", key), ("UNLINK", key), ("PERSIST", key), ("EXPIRE", key, -1), ("EXPIRE", key, 9, "XX"),
+            ("ZREM", key, "old"), ("ZREM", key, "new", "old"), ("ZREMRANGEBYRANK", key, 0, 0),
+            ("ZREMRANGEBYSCORE", key, 0, 9), ("ZREMRANGEBYLEX", key, "-", "+")]
+
+
+def transaction(r: Redis, *commands: Command) -> object:
+    return r.pipeline([("MULTI",), *commands, ("EXEC",)])[-1]
+
+
+def is_refusal(reply: object) -> bool:
+    return str(reply).startswith("NOQUORUM need PR=1")
+
+
+def expect_refusals(r: Redis, commands: list[Command], addition: Command) -> None:
+    for command in commands:
+        name, key, *rest = command
+        replies = [r.pipeline([command])[0], transaction(r, command, addition),
+                   *r.pipeline([("EVAL", SCRIPT, 1, key, loops, name, *rest) for loops in (1, 1000000)])]
+        assert all(map(is_refusal, replies)), (command, replies)
+
+
 @case
-def a_transaction_or_script_fails_to_delete_a_key_that_they_lack() -> None:
+def a_removal_fails_with_its_transaction_or_script_if_they_lack_the_key() -> None:
     key = "{key}unknown"
-    script = "for i = 1, ARGV[1] do end return redis.call('DEL', KEYS[1])"
     with cluster.redis(fallbacks[0]) as r:
-        for command in (("DEL", key), ("UNLINK", key, "{key}other"), ("GETDEL", key), ("EXPIRE", key, 9),
-                        ("PERSIST", key), ("GETEX", key, "EX", 9), ("EVAL", script, 1, key, 1),
-                        ("EVAL", script, 1, key, 3000000)):
-            reply = r.pipeline([("MULTI",), ("TTL", key), command, ("EXEC",)])[-1]
-            assert str(reply).startswith("NOQUORUM need PR=1"), (command, reply)
-        equal(r("HDEL", key, 1), 0)
-        equal(r.pipeline([("MULTI",), ("DEL", key), ("HSET", key, 1, 1), ("EXEC",)])[-1], [0, 1])
-        equal([r("EVAL", script, 1, key, 1) for _ in range(2)], [1, 0])
+        expect_refusals(r, [*removals(key), ("HDEL", key, 1), ("SREM", key, 1), ("GETDEL", key), ("EXPIRE", key, 9),
+                            ("GETEX", key, "EX", 9), ("GETEX", key, "PERSIST")], ("ZADD", key, 1, "new"))
+        equal(r("EXISTS", key), 0)
+
+
+@case
+def their_own_additions_do_not_make_a_removal_succeed() -> None:
+    key = "{key}partial"
+    with cluster.redis(fallbacks[0]) as r:
+        equal(r("ZADD", key, 1, "new"), 1)
+        expect_refusals(r, removals(key), ("ZADD", key, 1, "new"))
+        equal(r("ZREM", key, "new"), 1)
+        expect_refusals(r, removals(key), ("ZADD", key, 1, "new"))
+        equal(r("INCR", "{key}counter"), 1)
+        expect_refusals(r, [("DEL", "{key}counter"), ("GETDEL", "{key}counter")], ("INCR", "{key}counter"))
+
+
+@case
+def they_expire_what_they_create_and_delete_a_string_that_they_have() -> None:
+    key = "{key}window"
+    with cluster.redis(fallbacks[0]) as r:
+        equal([transaction(r, ("INCR", key), ("EXPIRE", key, 900, "NX")) for _ in range(2)], [[1, 1], [2, 0]])
+        equal(r("EXPIRE", key, 900, "NX"), 0)
+        for command in (("DEL", "{key}text"), ("EVAL", SCRIPT, 1, "{key}text", 1, "DEL")):
+            equal([r("SET", "{key}text", "a"), r(*command)], ["OK", 1])
+
+
+@case
+def a_refused_removal_does_not_fail_the_additions_in_its_pipeline() -> None:
+    key = "{key}pipelined"
+    commands = [command for i, removal in enumerate(removals(key)) for command in (("ZADD", key, 1, i), removal)]
+    with cluster.redis(fallbacks[0]) as r:
+        replies = r.pipeline([*commands, ("ZADD", key, 1, "last"), ("ZREM", key, 0)])
+        equal([*replies[::2], replies[-1]], [1] * (len(commands) // 2 + 2))
+        assert all(map(is_refusal, replies[1:-1:2])), replies
+        equal(r("ZCARD", key), len(commands) // 2)
 
 
 @case

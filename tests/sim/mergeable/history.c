@@ -433,7 +433,7 @@ bool history_needs_key(const struct sim *s, uint32_t write)
     const struct model_request *request = &s->write[write].history->request;
 
     for (unsigned i = 0; i < request->count; i++)
-        if (request->command[i].op == MODEL_DEL || request->command[i].op == MODEL_EXPIRE)
+        if (request->command[i].op != MODEL_INCREMENT && request->command[i].op != MODEL_ASSIGN)
             return true;
     return false;
 }

@@ -10,7 +10,7 @@
 uint32_t history_draw_write(struct sim *s, unsigned key);
 /* Make *put that write. Its slices are valid until the next call. */
 void history_fill_put(const struct sim *s, uint32_t write, struct msg_PUT *put);
-/* Does it have a DEL or a change of the TTL? */
+/* Does it have a removal or a change of the TTL? */
 bool history_needs_key(const struct sim *s, uint32_t write);
 /* Follows oracle_stored(), while the node still has the old object. */
 void history_stored(struct sim *s, unsigned node, unsigned key, struct slice object);

@@ -557,6 +557,44 @@ static void play_old_copy(struct sim *s)
     expect_member(s, FIRST, 3, LAST_MEMBER);
 }
 
+#define ON_HASH(what, which)                                                                       \
+    {                                                                                              \
+        .op = (what), .type = MERGEABLE_HASH, .member = (which), .value = 7                        \
+    }
+
+/* Only the primaries have member 0, so the fallbacks must refuse to remove it. They still accept additions, and can remove those. */
+static void play_blind_removal(struct sim *s)
+{
+    static const struct model_request removals[] = {
+        {1, {ON_HASH(MODEL_DEL, 0)}},
+        {1, {ON_HASH(MODEL_REMOVE, 0)}},
+        {2, {ON_HASH(MODEL_DEL, 0), ON_HASH(MODEL_ASSIGN, LAST_MEMBER)}},
+        {2, {ON_HASH(MODEL_ASSIGN, LAST_MEMBER), ON_HASH(MODEL_REMOVE, 0)}},
+        {2, {ON_HASH(MODEL_ASSIGN, LAST_MEMBER), ON_HASH(MODEL_DEL, 0)}},
+        {1, {{.op = MODEL_EXPIRE, .expiry_ms = 1}}}};
+    enum { REMOVALS = sizeof removals / sizeof removals[0] };
+
+    run_only(s, ALL_NODES & ~PRIMARIES);
+    /* The fallbacks first have no copy, then an empty one, and then a paged one. */
+    for (unsigned round = 0; round < 3; round++) {
+        for (unsigned i = 0; i < REMOVALS; i++) {
+            client_check_attempt(s, history_add_write(s, KEY, removals[i]),
+                                 node_of(s, FALLBACK + s->options.seed % 2));
+            const struct request *removal = s->request[s->request_count - 1];
+
+            client_check_wait(s);
+            if (removal->status != -ERR_NOPRIMARIES)
+                sim_fail(s, "fallbacks do not refuse removal %u of a member that they lack", i);
+        }
+        set_members(s, FALLBACK, FILLED, round == 0 ? FILLED + 1 : MODEL_MEMBERS);
+        run_command(s, LAST_FALLBACK, MODEL_REMOVE, FILLED);
+    }
+    run_only(s, ALL_NODES);
+    pass_time(s, LONG_US);
+    expect_member(s, FIRST, 3, 0);
+    expect_member(s, FIRST, 3, LAST_MEMBER);
+}
+
 static const struct scene {
     const char *name;
     void (*play)(struct sim *s);
@@ -572,6 +610,7 @@ static const struct scene {
     {"two-primaries", play_two_primaries, 2, false, 60000, 48},
     {"fallbacks-hold", play_fallbacks_hold, 3, false, 60000, 96},
     {"fallbacks-refuse", play_fallbacks_refuse, 3, false, 60000, 48},
+    {"blind-removal", play_blind_removal, 3, false, 60000, 96},
     {"hidden-type", play_hidden_type, 3, false, 60000, 1024},
     {"lapsed-expiry", play_lapsed_expiry, 3, false, 60000, 96},
     {"former-owner", play_former_owner, 3, false, 60000, 48},

@@ -28,10 +28,10 @@ int __wrap_coord_put_here(struct coord *c, const struct asker *asker, const stru
 
 int __wrap_coord_put_after_read(struct coord *c, const struct asker *asker,
                                 const struct place *place, const struct msg_PUT *put,
-                                uint64_t confirmed, enum coord_heard heard)
+                                uint64_t confirmed, bool heard_primary)
 {
     history_predict(c->host.arg, put);
-    return __real_coord_put_after_read(c, asker, place, put, confirmed, heard);
+    return __real_coord_put_after_read(c, asker, place, put, confirmed, heard_primary);
 }
 
 struct large_command *__wrap_large_command_result(struct large *l, const struct position *pos,
