@@ -97,14 +97,15 @@ struct member_told {
 
 /* One member as this node knows it. */
 struct member_row {
-    struct member m;       /* state and incarnation included */
-    uint64_t since_us;     /* last change of state */
-    uint64_t heard_us;     /* last packet that came from it, 0: none yet */
-    uint64_t checked_us;   /* last answer to a check at its known address, 0: none yet */
-    uint64_t faulty_at_us; /* suspect: when it becomes faulty */
-    uint64_t suspected_us; /* suspect: since when */
-    uint64_t forgiven_us;  /* suspect: time added for pauses of our own */
-    uint64_t ring_epoch;   /* of its last DIGEST */
+    struct member m;        /* state and incarnation included */
+    uint64_t since_us;      /* last change of state */
+    uint64_t heard_us;      /* last packet that came from it, 0: none yet */
+    uint64_t checked_us;    /* last answer to a check at its known address, 0: none yet */
+    uint64_t faulty_at_us;  /* suspect: when it becomes faulty */
+    uint64_t suspected_us;  /* suspect: since when */
+    uint64_t forgiven_us;   /* suspect: time added for pauses of our own */
+    uint64_t ring_epoch;    /* of its last DIGEST */
+    uint64_t leavers_saved; /* of its last SYNC: member_leaver_hash() of its saved ring, or 0 */
     struct node_id ring_proposer;
     struct node_id before; /* whose place in the ring it has taken; zero: nobody's */
     uint32_t rtt_us;       /* of the last direct answer */
@@ -167,6 +168,7 @@ struct member_ring {
     uint8_t left[LIMIT_MEMBERS];
     uint8_t going[LIMIT_MEMBERS]; /* enum member_going; of those that have left: how they went */
     uint8_t written_off[LIMIT_MEMBERS]; /* core/ring/ring.h */
+    uint8_t leaver[LIMIT_MEMBERS];      /* core/member/member_leaver.h */
     uint16_t weight[LIMIT_MEMBERS];     /* 0: what the member announces */
     uint16_t owner[LIMIT_PARTITIONS];
     uint16_t next[LIMIT_PARTITIONS]; /* the same where nothing moves */
@@ -265,6 +267,7 @@ struct membership {
     struct member_ring ring;
     struct member_datacenters datacenters;
     struct member_upgrade upgrade;
+    bool leavers_unsaved; /* the host clears this when it has saved the rings as they are */
     struct member_change
         *change; /* core/member/member_change.h; NULL: what it holds is not heard */
     uint8_t
@@ -329,6 +332,7 @@ struct membership {
     bool sync_ring;                          /* our ring differs from theirs */
     bool sync_older;                         /* it is older */
     bool sync_datacenters;      /* the list of data centres, or one of their rings, differs */
+    bool sync_leavers;          /* the marks of our ring's leavers differ */
     bool sync_staged;           /* our staged changes are newer */
     struct node_id sync_sender; /* whose packet it was */
     bool stream_asked;          /* it was a probe */

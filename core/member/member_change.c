@@ -7,6 +7,7 @@
 #include "base/varint.h"
 #include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
+#include "core/member/member_leaver.h"
 
 #include <string.h>
 
@@ -319,9 +320,11 @@ static void adopt(struct membership *m, const struct ring_view *v)
         bool same = i < r->count && node_id_equal(&r->id[i], &from->id);
         bool left = from->state == MEMBER_LEFT;
 
-        /* How a member went is remembered: going stays as it was when it left. */
-        if (!same || !left)
+        /* How a member went is remembered: going stays as it was when it left, unless it is force-removed later. */
+        if (!same || !left || from->going == MEMBER_GONE)
             r->going[i] = from->going;
+        if (!same)
+            r->leaver[i] = LEAVER_UNTRACKED;
         r->id[i] = from->id;
         r->left[i] = left;
         r->written_off[i] = from->written_off;
@@ -362,6 +365,10 @@ static int commit(struct membership *m, const struct ring_change *list, uint32_t
             return -ERR_VERSION;
     }
     adopt(m, plan->then);
+    /* A leave can complete while the member is down, so the member cannot be left to mark itself. */
+    for (uint32_t i = 0; i < count; i++)
+        if (list[i].kind == RING_LEAVE && member_common_protocol(m) >= PROTOCOL_LEAVERS)
+            member_leaver_mark(m, &list[i].node, LEAVER_UNFINISHED);
     m->ring.change_count = (uint8_t)count;
     memcpy(m->ring.change, list, count * sizeof list[0]);
     m->ring.changed = (struct member_version){m->ring.epoch, m->ring.proposer};
@@ -447,7 +454,7 @@ int member_take_steps(struct membership *m, const struct gossip_STEPS *g)
 uint64_t member_change_hash(const struct membership *m)
 {
     const struct member_change *c = m->change;
-    uint64_t sum = 1;
+    uint64_t sum = 1 + member_leaver_hash(&m->ring);
 
     if (c == NULL)
         return 0;

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/member/member_impl.h"
+#include "core/member/member_leaver.h"
 #include "core/planted.h"
 #include "core/ring/datacenter.h"
 
@@ -158,6 +159,7 @@ static void take_remote_ring(struct membership *m, const struct gossip_RING *g)
         (g->epoch == slot->epoch && memcmp(g->proposer.data, slot->proposer.b, NODE_ID_BYTES) <= 0))
         return;
     member_take_document(slot, g);
+    member_leaver_merge(m, g);
     if (slot->protocol_min > m->ring.protocol_min)
         m->ring.protocol_min = slot->protocol_min;
     m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
@@ -218,7 +220,8 @@ void member_send_datacenters(const struct membership *m,
 
 static uint64_t ring_digest(const struct member_ring *r)
 {
-    return hash64_seed(r->proposer.b, NODE_ID_BYTES, r->epoch + r->datacenter.id);
+    return hash64_seed(r->proposer.b, NODE_ID_BYTES, r->epoch + r->datacenter.id) +
+           (COORD_BUG(LEAVERS_STAY_LOCAL) ? 0 : member_leaver_hash(r));
 }
 
 static uint64_t rings_digest(const struct membership *m)
@@ -325,7 +328,8 @@ static void inherit_name(struct membership *m)
 /* A node that has left the ring may still hold hints. */
 static bool is_awaited(const struct member_ring *r, uint16_t i, const struct member_row *row)
 {
-    return takes_part(r, i) || (row != NULL && row->m.state < MEMBER_FAULTY);
+    return takes_part(r, i) || member_leaver_is_unfinished(r, i) ||
+           (row != NULL && row->m.state < MEMBER_FAULTY);
 }
 
 static bool all_are_done(const struct membership *m)

@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
+#include "core/member/member_leaver.h"
 #include "core/planted.h"
 
 #include <string.h>
@@ -341,6 +342,10 @@ static void take_first_news(struct membership *m, struct member_row *row, const 
 {
     struct node_id before = row->m.id;
 
+    /* A node that returns under a new ID has lost its disk. */
+    if (strcmp(row->m.name, news->name) == 0 &&
+        (member_same_place(&row->m, news) || is_same_host(m, &row->m, news)))
+        member_leaver_note_wipe(m, &before);
     if (!node_id_is_zero(&before)) /* zero in a row that was free */
         member_index_remove(m, row);
     memset(row, 0, sizeof *row);

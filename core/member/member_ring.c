@@ -2,10 +2,13 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/number.h"
 #include "base/varint.h"
 #include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
+#include "core/member/member_leaver.h"
 #include "core/member/member_split.h"
+#include "core/planted.h"
 
 #include <string.h>
 
@@ -105,7 +108,8 @@ struct gossip member_ring_message(const struct membership *m, const struct membe
                    .datacenter_id = r->datacenter.id,
                    .added = r->datacenter.added,
                    .relayed = r != &m->ring,
-                   .protocol_min = r->protocol_min},
+                   .protocol_min = r->protocol_min,
+                   .leavers = slice_of(r->leaver, member_leaver_hash(r) != 0 ? r->count : 0)},
     };
 }
 
@@ -135,7 +139,8 @@ static bool sound_members(const struct gossip_RING *g, size_t q)
 
     for (size_t i = 0; i < count; i++) {
         if (g->states.data[i] > 1 || node_id_is_zero(&id[i]) ||
-            (g->going.len > 0 && g->going.data[i] > MEMBER_GONE))
+            (g->going.len > 0 && g->going.data[i] > MEMBER_GONE) ||
+            (g->leavers.len > 0 && g->leavers.data[i] > LEAVER_FINISHED))
             return false;
         for (size_t k = 0; k < i; k++)
             if (node_id_equal(&id[i], &id[k]))
@@ -166,6 +171,7 @@ static bool sound(const struct gossip_RING *g, size_t q)
            g->n >= 1 && g->n <= LIMIT_REPLICAS && g->owner.len == 2 * q &&
            (g->next.len == 0 || g->next.len == 2 * q) &&
            (g->going.len == 0 || g->going.len == count) &&
+           (g->leavers.len == 0 || g->leavers.len == count) &&
            (g->weights.len == 0 || g->weights.len == 2 * count) &&
            (g->written_off.len == 0 || g->written_off.len == count) && sound_datacenter(g) &&
            g->databases <= LIMIT_DATABASES && member_sound_history(g->history) &&
@@ -236,7 +242,17 @@ static void forget_ring(struct membership *m)
 void member_take_document(struct member_ring *r, const struct gossip_RING *g)
 {
     size_t count = g->states.len, q = (size_t)1 << g->q_bits;
+    const struct node_id *id = (const struct node_id *)(const void *)g->members.data;
+    uint8_t leaver[LIMIT_MEMBERS] = {0};
 
+    /* Marks outlive a document. The caller merges those of the new one. */
+    for (uint16_t i = 0; i < r->count && !COORD_BUG(NEW_RING_DROPS_LEAVERS); i++) {
+        uint16_t at = node_id_find(id, count, &r->id[i]);
+
+        if (at != RING_NO_OWNER)
+            leaver[at] = r->leaver[i];
+    }
+    memcpy(r->leaver, leaver, sizeof leaver);
     r->epoch = g->epoch;
     memcpy(r->proposer.b, g->proposer.data, NODE_ID_BYTES);
     r->q_bits = g->q_bits;
@@ -294,6 +310,7 @@ int member_take_ring(struct membership *m, const struct node_id *sender,
 {
     if (g->q_bits > 16 || !sound(g, (size_t)1 << g->q_bits))
         return -ERR_FORMAT;
+    member_leaver_merge(m, g);
     if (!member_sort_ring(m, sender, g))
         return 0;
     enum member_ring_verdict verdict = member_split_judge_ring(m, sender, g, now_us);
@@ -316,6 +333,7 @@ int member_take_ring(struct membership *m, const struct node_id *sender,
     member_note_lost(m, g);
     const struct member_ring old = m->ring;
     member_take_document(&m->ring, g);
+    member_leaver_merge(m, g);
     member_forget_steps(m);
     member_keep_completion(m, &old);
     member_mend_ring(m);
@@ -396,6 +414,7 @@ void member_view_member(const struct membership *m, const struct member_ring *r,
                         struct member *to)
 {
     const struct member_row *row = member_find(m, &r->id[i]);
+    char id[2 * NODE_ID_BYTES + 1];
 
     if (row != NULL) {
         *to = row->m;
@@ -412,6 +431,11 @@ void member_view_member(const struct membership *m, const struct member_ring *r,
     to->going = r->left[i] ? MEMBER_STAYS : r->going[i];
     to->written_off = !r->left[i] && r->written_off[i];
     to->lingers = r->left[i] && to->state < MEMBER_FAULTY;
+    to->unfinished = member_leaver_is_unfinished(r, i);
+    if (to->unfinished && row == NULL) { /* an operator needs a name to force-remove it */
+        node_id_format(&to->id, id);
+        memcpy(to->name, id, min_u64(sizeof id, sizeof to->name - 1));
+    }
     if (r->left[i])
         to->state = MEMBER_LEFT;
     else if (to->state == MEMBER_LEFT) /* it says so, but the ring does not */

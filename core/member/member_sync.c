@@ -3,6 +3,7 @@
 #include "base/varint.h"
 #include "core/member/member_datacenter.h"
 #include "core/member/member_impl.h"
+#include "core/member/member_leaver.h"
 #include "core/planted.h"
 
 #include <string.h>
@@ -69,6 +70,7 @@ void member_take_sync(struct membership *m, const struct node_id *sender,
             load_le64(g->groups.data + 8 * i) != m->group_hash[i])
             m->sync_groups |= 1ull << i;
     member_compare_changes(m, g);
+    member_leaver_compare(m, sender, g);
 }
 
 /* ---- telling ---- */
@@ -92,6 +94,8 @@ static void tell_groups(const struct membership *m, const struct telling *t, boo
     for (unsigned i = 0; i < MEMBER_GROUPS; i++)
         store_le64(groups + 8 * i, m->group_hash[i]);
     sync.steps = slice_of(steps, steps_len);
+    sync.leavers = member_leaver_hash(&m->ring);
+    sync.leavers_unsaved = m->leavers_unsaved;
     if (m->change != NULL) {
         sync.staged = m->change->staged.version;
         sync.staged_by = slice_of(m->change->staged.by.b, NODE_ID_BYTES);
@@ -132,14 +136,14 @@ static void tell_difference(struct membership *m, const struct telling *t)
             tell(t, member_news_of(m, &m->row[i]));
     if (m->sync_datacenters && knows_datacenters(m))
         member_send_datacenters(m, t->emit, t->arg);
-    if ((m->sync_ring || m->sync_datacenters) && !m->split.stopped_before)
+    if ((m->sync_ring || m->sync_datacenters || m->sync_leavers) && !m->split.stopped_before)
         tell_ring(m, t);
     if (!m->sync_older && knows_changes(m))
         member_tell_changes(m, m->sync_steps, false, t->emit, t->arg);
     if (m->sync_staged && knows_changes(m))
         member_tell_changes(m, NULL, true, t->emit, t->arg);
     m->sync_groups = 0;
-    m->sync_ring = m->sync_staged = m->sync_datacenters = false;
+    m->sync_ring = m->sync_staged = m->sync_datacenters = m->sync_leavers = false;
     memset(m->sync_steps, 0, sizeof m->sync_steps);
 }
 

@@ -39,7 +39,7 @@ static int free_index(struct ring_view *v)
     if (v->member_count < LIMIT_MEMBERS)
         return v->member_count++;
     for (uint16_t m = 0; m < v->member_count; m++)
-        if (v->members[m].state == MEMBER_LEFT)
+        if (v->members[m].state == MEMBER_LEFT && !v->members[m].unfinished)
             return m;
     return -ERR_LIMIT;
 }
@@ -92,7 +92,8 @@ static int apply(struct ring_view *v, const struct ring_change *c, const struct 
         m = ring_find(v, &c->node);
         if (m != RING_NO_OWNER && is_given_up(&v->members[m]))
             return 0;
-        m = find_staying(v, &c->node, true);
+        if (m == RING_NO_OWNER || !v->members[m].unfinished)
+            m = find_staying(v, &c->node, true);
         if (m >= 0)
             v->members[m].going = MEMBER_GONE;
         return m < 0 ? m : 0;

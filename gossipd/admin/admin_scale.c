@@ -117,9 +117,10 @@ bool admin_scale_shrink(const struct health *h, const struct admin_words *w,
         return false;
     for (const struct member *m = h->view.members; m < h->view.members + h->view.member_count;
          m++) {
-        if (ordinal_of(&goal, m) < goal.count || (m->state == MEMBER_LEFT && !m->lingers))
+        if (ordinal_of(&goal, m) < goal.count ||
+            (m->state == MEMBER_LEFT && !m->lingers && !m->unfinished))
             continue;
-        if (m->state == MEMBER_FAULTY && !m->written_off)
+        if ((m->state == MEMBER_FAULTY && !m->written_off) || (m->unfinished && !m->lingers))
             return try_again(out, m->name, "is down: start it, or force-remove it");
         if (m->lingers || m->going != MEMBER_STAYS)
             return try_again(out, m->name, "is handing off its data");

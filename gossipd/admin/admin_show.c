@@ -271,6 +271,13 @@ static void print_plan(struct gossipd *g, const struct member_plan *p,
                     "note: %s is up, but will be removed without handing off its data; use leave "
                     "to hand it off first\n",
                     p->then->members[i].name);
+    for (const struct member *m = p->then->members; m < p->then->members + p->then->member_count;
+         m++)
+        if (m->unfinished && m->going == MEMBER_GONE)
+            fprintf(out,
+                    "note: %s has left, but has not handed off all its data. Writes that only it "
+                    "has will be lost\n",
+                    m->name);
     fprintf(out, "%u of %u partitions move; 'receives' and 'hands off' count replicas\n",
             p->moves.moving, 1u << p->then->q_bits);
     admin_moves_print(groups, out);
@@ -482,7 +489,7 @@ static void follow(struct gossipd *g, const struct ring_view *v, struct transfer
 /* Has it left so long ago that not even its name is known any more? */
 static bool is_forgotten(struct gossipd *g, const struct member *m)
 {
-    return m->state == MEMBER_LEFT && member_find(&g->members, &m->id) == NULL;
+    return m->state == MEMBER_LEFT && !m->unfinished && member_find(&g->members, &m->id) == NULL;
 }
 
 /* A node of this data centre that is not in its ring. */
@@ -525,8 +532,8 @@ static void print_members(struct gossipd *g, const struct health *h, const struc
         table_add(&t, "%s", place);
         table_add(&t, "%s", m->zone);
         table_add(&t, m->degraded == DEGRADED_NO ? "%s%s%s" : "%s%s%s, bad %s",
-                  admin_state_label(m->state), m->going == MEMBER_STAYS ? "" : ", ",
-                  going_name(m->going), degraded_cause_name(m->degraded));
+                  admin_member_label(m), m->going == MEMBER_STAYS ? "" : ", ", going_name(m->going),
+                  degraded_cause_name(m->degraded));
         table_add(&t, "%u", m->weight);
         table_add(&t, "%u", moves.before[i]);
         table_add(&t, "%u", moves.after[i]);

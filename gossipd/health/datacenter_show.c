@@ -71,14 +71,14 @@ static void print_remote_members(const struct ring_view *v, FILE *out)
     for (uint16_t i = v->member_count; i < ring_node_count(v); i++) {
         const struct member *m = &v->members[i];
 
-        if (m->state == MEMBER_LEFT)
+        if (m->state == MEMBER_LEFT && !m->unfinished)
             continue;
         warnings_place(m->address, m->gossip_port, place);
         table_add(&t, "%s", m->name);
         table_add(&t, "%s", place);
         table_add(&t, "%s", v->datacenters[m->site].name);
         table_add(&t, "%s", m->zone);
-        table_add(&t, "%s", admin_state_label(m->state));
+        table_add(&t, "%s", admin_member_label(m));
         table_add(&t, "%u", m->protocol);
     }
     table_print(&t, out, "nodes of other data centres:");
@@ -107,6 +107,7 @@ void datacenter_show_member(const struct member *m, struct json *j)
     json_text(j, "gossip_address", place);
     json_text(j, "zone", m->zone);
     json_text(j, "state", ring_state_name(m->state));
+    json_bool(j, "unfinished", m->unfinished);
 }
 
 static void json_members(const struct health *h, const struct ring_datacenter *d, struct json *j)
@@ -115,7 +116,7 @@ static void json_members(const struct health *h, const struct ring_datacenter *d
     for (uint16_t i = d->first; i < d->first + d->count; i++) {
         const struct member *m = &h->view.members[i];
 
-        if (m->state == MEMBER_LEFT)
+        if (m->state == MEMBER_LEFT && !m->unfinished)
             continue;
         datacenter_show_member(m, j);
         json_number(j, "protocol", m->protocol);

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "core/member/member_leaver.h"
 #include "gossipd/node/gossipd.h"
 #include "store/fs/file.h"
 #include "store/fs/ring_file.h"
@@ -152,6 +153,7 @@ static void look_at_self(struct gossipd *g)
     uint64_t now = loop_now_us(g->loop);
     struct gossipd_burden held = {0};
 
+    member_leaver_step(&g->members, false);
     if (self < r->count && !r->left[self]) {
         c->awaited_us = r->written_off[self] ? 0 : now;
         c->replaced_alive =
@@ -174,10 +176,13 @@ static void look_at_self(struct gossipd *g)
         c->drained_us = 0;
     else if (follow && c->drained_us == 0)
         c->drained_us = now;
-    else if (drained)
+    else if (drained && member_leaver_step(&g->members, true))
         gossipd_leave(g);
-    child_status(&g->child, "has left the ring; %llu hints and %u vnodes to hand off",
-                 (unsigned long long)held.hints, held.vnodes);
+    if (drained && c->drained_us != 0)
+        child_status(&g->child, "has left the ring; waiting for a member to record its handoff");
+    else
+        child_status(&g->child, "has left the ring; %llu hints and %u vnodes to hand off",
+                     (unsigned long long)held.hints, held.vnodes);
 }
 
 /* ---- going on ---- */
@@ -290,8 +295,8 @@ static void remove_dead(struct gossipd *g)
         if (m->state < MEMBER_FAULTY &&
             memcmp(m->id.b, v->members[v->self].id.b, NODE_ID_BYTES) < 0)
             return; /* that one will do it */
-        if (m->state == MEMBER_FAULTY && row != NULL && count < LIMIT_STAGED &&
-            now > row->since_us + limit_us)
+        if ((m->state == MEMBER_FAULTY || (m->unfinished && !m->lingers)) && row != NULL &&
+            count < LIMIT_STAGED && now > row->since_us + limit_us)
             list[count++] = (struct ring_change){.kind = RING_REMOVE, .node = m->id};
     }
     if (count == 0 || 2 * alive <= all)

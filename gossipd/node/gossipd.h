@@ -165,6 +165,8 @@ void gossipd_save_last(struct gossipd *g);
 
 /* names.c. An enum member_state. Tables have the label, and JSON keeps SWIM's term. */
 const char *admin_state_label(uint8_t state);
+/* The same for a member of a view. It also says whether a former member still has data. */
+const char *admin_member_label(const struct member *m);
 
 /* The name of a member, or its id if it is not known; returns out. */
 const char *admin_name(struct gossipd *g, const struct node_id *id, char *out, size_t size);

@@ -17,3 +17,10 @@ const char *admin_name(struct gossipd *g, const struct node_id *id, char *out, s
     snprintf(out, size, "%s", row != NULL ? row->m.name : hex);
     return out;
 }
+
+const char *admin_member_label(const struct member *m)
+{
+    if (!m->unfinished)
+        return admin_state_label(m->state);
+    return m->lingers ? "left, handing off data" : "left, down with data to hand off";
+}

@@ -224,6 +224,8 @@ static void save(struct gossipd *g)
 void gossipd_saved(struct gossipd *g, bool well)
 {
     g->save_again = !well;
+    if (well && !g->ring_changed)
+        g->members.leavers_unsaved = false;
     member_upgrade_step(&g->members);
     if (groups_hold_ring(g))
         return;

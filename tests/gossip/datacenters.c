@@ -2,6 +2,7 @@
 #include "tests/gossip/datacenters.h"
 
 #include "tests/gossip/dcs.h"
+#include "tests/gossip/leavers.h"
 
 #define SETTLE_US       (120 * SECOND)
 #define RETURN_US       (10 * SECOND) /* from the end of a cut until every node is alive everywhere */
@@ -294,6 +295,7 @@ bool datacenters_check(uint64_t seed, unsigned runs)
         {"both leave", both_leave},
         {"removed DC returns", removed_dc_returns},
         {"removed DC removes another", removed_dc_removes},
+        {"members leave", leavers_scenario},
     };
     bool ok = true;
 

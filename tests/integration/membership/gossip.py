@@ -51,6 +51,10 @@ CHECKERS = {
     "CUT_NEVER_ENDS": "a data centre returns slowly",
     "REMOVED_SITE_HEARD": "a data centre obeys the list of one that was removed",
     "SITE_STEPS_ALONE": "a data centre's state rose before all its nodes were done",
+    "LEAVER_EXITS_UNHEARD": "a member exits before another has saved its finish",
+    "UNSAVED_FINISH_COUNTS": "a member exits before another has saved its finish",
+    "NEW_RING_DROPS_LEAVERS": "a node has forgotten a finish",
+    "LEAVERS_STAY_LOCAL": "a finish does not reach every node",
     "HOLD_NOT_SPREAD": "a member has not stored the hold",
     "SAVED_OFFERS_COUNT": "a held cluster has moved on",
     "IN_FORCE_UNSTORED": "a member has not stored the version in force",
@@ -157,6 +161,12 @@ def injected_data_centre_bugs_are_found():
                 "REMOTE_RELAYS", "REMOTE_CONFIRMERS", "CUT_SLOWS_PROBES", "CUT_NEVER_ENDS", "REMOVED_SITE_HEARD",
                 "SITE_STEPS_ALONE"):
         found(bug, "--datacenters", "10")
+
+
+@case
+def injected_bugs_about_members_that_leave_are_found():
+    for bug in ("LEAVER_EXITS_UNHEARD", "UNSAVED_FINISH_COUNTS", "NEW_RING_DROPS_LEAVERS", "LEAVERS_STAY_LOCAL"):
+        found(bug, "--datacenters", "5")
 
 
 @case
