@@ -330,6 +330,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
         (rc = listeners_open(&node.listeners, c, error, size)) != 0 ||
         (rc = node_id_make_dir(c->node.data_dir, trusts_data_group(c), error, size)) != 0)
         return rc;
+    moved_copy_up(c->node.data_dir);
     runtime_space_choose(c);
     if ((rc = node_id_make_dir(c->node.runtime_dir, c->node.trust_group, error, size)) != 0 ||
         (rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, &run_ms, error, size)) != 0 ||

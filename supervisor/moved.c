@@ -14,6 +14,7 @@
 #include "supervisor/node_id.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -88,6 +89,24 @@ static bool commits_are_restored(const char *data_dir)
         commits_close(commits);
     }
     return journal.copy;
+}
+
+static void open_for_writing(const char *path)
+{
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+
+    if (fd >= 0)
+        close(fd);
+}
+
+void moved_copy_up(const char *data_dir)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/node-id", data_dir);
+    open_for_writing(path);
+    file_path(path, "%s/journal/0/commits", data_dir);
+    open_for_writing(path);
 }
 
 bool moved_is_new_copy(const char *data_dir)

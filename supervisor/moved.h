@@ -33,6 +33,11 @@ int moved_check(const char *data_dir, bool service, struct moved_plan *plan, cha
 int moved_start(const char *data_dir, const struct moved_plan *plan, char *error,
                 size_t error_size);
 
+/* Overlayfs copies a file of a lower layer when it is first opened for writing, and the copy has another birth time. Make it
+ * copy the files by which the supervisor judges the directory, so that it sees the copy that the workers will see. This
+ * changes nothing on other file systems. */
+void moved_copy_up(const char *data_dir);
+
 /* Is this the first start of a copy of the whole directory, which is not marked as rolled back? */
 bool moved_is_new_copy(const char *data_dir);
 
