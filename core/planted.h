@@ -19,6 +19,7 @@ enum planted_bug {
 #include "core/planted_raft.def"
 #include "core/planted_reads.def"
 #include "core/planted_shipping.def"
+#include "core/planted_starts.def"
 #include "core/planted_update.def"
 #undef X
 };

@@ -166,6 +166,9 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
             rc = degraded_host_receive(g, sender, &m.u.HEARTBEAT);
         else if (rc == 0 && is_about_failovers(g, &m))
             rc = failover_host_receive(g, sender, &m);
+        else if (rc == 0 && m.kind == GOSSIP_STARTS &&
+                 g->members.upgrade.allowed >= PROTOCOL_STARTS)
+            start_host_receive(g, sender, from, &m.u.STARTS);
         else if (rc == 0 && is_about_users(g, &m))
             rc = take_users(g, sender, from, &m);
         else if (rc == 0 && (m.kind == GOSSIP_RECOVER || m.kind == GOSSIP_DELETE_SUPERSEDED))
@@ -482,6 +485,7 @@ static void open_members(struct gossipd *g, const char *address)
     shards_open(g);
     archives_open(g);
     failover_host_open(g, is_first_start(node));
+    start_host_open(g, is_first_start(node));
     users_supply_open(g);
     users_copy_open(g, is_first_start(node));
     member_log_init(&g->member_log, &g->members, clock_mono_us());
@@ -593,7 +597,9 @@ int main(int argc, char **argv)
     step(g);
     tick(g);
     failover_host_start(g);
+    start_host_start(g);
     loop_run(g->loop);
+    start_host_close(g);
     gossipd_save_last(g);
     admin_close(g);
     stream_close(g->streams);

@@ -23,6 +23,8 @@
 #define CHILD_EXIT_LEFT 79
 /* ... and with this one that the cluster will not have it: it stops, for trying again does not help. */
 #define CHILD_EXIT_REFUSED 80
+/* gossipd has found that the disk is an old copy: see supervisor/old_disk.h. */
+#define CHILD_EXIT_OLD_DISK 81
 
 #define CHILD_FDS     (LIMIT_WORKERS + 40)
 #define CHILD_FD_NAME 16

@@ -16,6 +16,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct ring_view, member_count),
     SEGMENT_FIELD(struct ring_view, protocol_min),
     SEGMENT_FIELD(struct ring_view, self),
+    SEGMENT_FIELD(struct ring_view, disk),
     SEGMENT_FIELD(struct ring_view, trusted_ms),
     SEGMENT_FIELD(struct ring_view, clock_ms),
     SEGMENT_FIELD(struct ring_view, users_copy),

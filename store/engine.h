@@ -70,6 +70,7 @@ struct store {
     uint64_t now_us, now_ms;
     uint64_t first_generation; /* of each vnode in this run; differs from those of earlier runs */
     uint8_t protocol;          /* see store_set_protocol() */
+    uint8_t disk;              /* see store_set_disk() */
     bool keeps_expired;        /* see store_keep_expired() */
     /* The disk was too full for new ids: the next start must see that they are due. */
     bool unrenewed;

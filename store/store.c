@@ -10,6 +10,7 @@
 #include "base/number.h"
 #include "base/rand.h"
 #include "core/protocol.h"
+#include "core/ring/ring.h"
 #include "store/fs/file.h"
 #include "store/fs/starts.h"
 #include "store/fs/suspect.h"
@@ -318,6 +319,7 @@ int engine_open_vnode(struct store *s, uint32_t partition, bool create)
     struct vnode *v = s->loaded[partition].vnode;
 
     s->loaded[partition].vnode = NULL;
+    v->has_new_id = found.created || found.renewed;
     v->last_write_ms = v->late_ms = clock_wall_ms();
     s->stats.quarantined_vnodes += found.quarantined;
     s->stats.new_vnode_ids += found.lost || found.quarantined || found.renewed;
@@ -373,6 +375,11 @@ void store_keep_expired(struct store *s, bool keep)
     s->keeps_expired = keep;
 }
 
+void store_set_disk(struct store *s, uint8_t disk)
+{
+    s->disk = disk;
+}
+
 int store_make_vnodes(struct store *s, const uint32_t *partitions, uint32_t count, bool at_once)
 {
     CHECK_MAGIC(s, ENGINE_MAGIC);
@@ -420,6 +427,12 @@ int store_next_dot(struct store *s, uint32_t partition, struct dot *out)
 
     if (v == NULL)
         return -ERR_NOTFOUND;
+    if (s->disk != 0 && !v->has_new_id && !v->renewing) {
+        if (s->disk & RING_DISK_HOLDS_DOTS)
+            return -ERR_BUSY;
+        v->renewing = true;
+        engine_submit(s, v, VNODE_NEW_ID);
+    }
     if (v->renewing) {
         if (!v->busy &&
             s->now_us >= v->retry_us) /* what was asked for came to nothing, on a full disk say */

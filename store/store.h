@@ -288,6 +288,9 @@ void store_set_protocol(struct store *s, uint8_t protocol);
  * notice it. */
 void store_keep_expired(struct store *s, bool keep);
 
+/* The bits of enum ring_disk. store_next_dot() obeys them. */
+void store_set_disk(struct store *s, uint8_t disk);
+
 /* This node has been out of touch for too long: vnodes that were whole or hold data are STANDING_AWAY, those that are
  * open and those that will be. */
 void store_set_away(struct store *s);

@@ -253,6 +253,7 @@ void engine_collect(struct store *s, struct vnode *v)
     if (w->renewed) {
         v->id = w->meta.id;
         v->next_n = 1;
+        v->has_new_id = true;
         v->renewing = (v->want & VNODE_RENEW) != 0;
         s->stats.new_vnode_ids++;
     }

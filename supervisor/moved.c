@@ -9,6 +9,7 @@
 #include "store/fs/commits.h"
 #include "store/fs/file.h"
 #include "store/fs/identity.h"
+#include "store/fs/starts_file.h"
 #include "store/group/group_store.h"
 #include "store/journal/journal_read.h"
 #include "supervisor/node_id.h"
@@ -226,6 +227,8 @@ static int update_identity(const char *data_dir)
     }
     if (!origin.copy && moved_is_new_copy(data_dir) && group_store_renew_voters(data_dir) != 0)
         return -ERR_IO; /* the replicas cannot tell that their files were overwritten */
+    if (moved_is_new_copy(data_dir)) /* without this, the members would cause a second renewal */
+        (void)starts_file_reset(data_dir);
     int rc = identity_save(data_dir, adoption);
 
     if (rc != 0) /* a node must start on a full disk */

@@ -59,6 +59,7 @@ struct node {
     enum node_phase phase;
     unsigned stage; /* roles up to this stage have been started */
     int exit_status;
+    bool renews_replicas; /* see old_disk.h */
     uint32_t process_count;
     struct process processes[NODE_SEG_CHILDREN];
     struct loop_timer tick, stop_timer, front_timer;

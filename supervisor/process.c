@@ -11,6 +11,7 @@
 #include "ipc/child.h"
 #include "shm/worker_seg.h"
 #include "supervisor/obituary.h"
+#include "supervisor/old_disk.h"
 #include "supervisor/report.h"
 #include "supervisor/sd_notify.h"
 #include "supervisor/spawn.h"
@@ -361,8 +362,8 @@ void process_died(struct process *p, int wait_status)
     bool was_ready = p->state == NODE_CHILD_READY;
     bool killed = WIFSIGNALED(wait_status) && WTERMSIG(wait_status) == SIGKILL && !p->hung;
     int exited = WIFEXITED(wait_status) ? WEXITSTATUS(wait_status) : -1;
-    bool orderly =
-        exited == CHILD_EXIT_LEFT || (exited == 0 && (n->phase == NODE_STOPPING || p->role->once));
+    bool orderly = exited == CHILD_EXIT_LEFT || (killed && n->renews_replicas) ||
+                   (exited == 0 && (n->phase == NODE_STOPPING || p->role->once));
 
     obituary_write(wait_status, lived_us, p->panic, p->last_exit, sizeof p->last_exit);
     if (orderly)
@@ -384,6 +385,9 @@ void process_died(struct process *p, int wait_status)
         stages_process_ended(p, wait_status == 0);
         return;
     }
+    set_state(p, NODE_CHILD_WAITING);
+    if (old_disk_process_died(p, exited))
+        return;
     /* Starting it again cannot help. But where it has run before, a file has gone bad since, and the others still have
      * what was in it: they serve on. */
     if ((exited == CONF_EXIT && !p->served) || exited == CHILD_EXIT_REFUSED) {

@@ -87,7 +87,7 @@ static void node_up(struct node *n)
 
 void stages_advance(struct node *n)
 {
-    while (n->phase == NODE_STARTING) {
+    while (n->phase == NODE_STARTING && !n->renews_replicas) {
         bool workers_ready = false;
 
         for (uint32_t i = 0; i < n->process_count; i++) {

@@ -155,6 +155,7 @@ bool worker_turn_ring(struct worker *w)
     store_set_protocol(w->store, ring_protocol(&w->view));
     clock_trust(w->view.trusted_ms);
     w->engine.wall_ms = clock_wall_ms(); /* the view may have corrected the clock */
+    store_set_disk(w->store, w->view.disk);
     store_keep_expired(w->store, w->view.clock_unconfirmed != 0);
 #ifndef __x86_64__
     mergeable_set_score_precision(w->engine.protocol < PROTOCOL_PORTABLE_SCORES ? REAL_QUAD

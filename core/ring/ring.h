@@ -179,6 +179,13 @@ struct ring_placement {
 #define RING_USERS_FILE    "cluster-users"
 #define RING_USERS_PENDING 1
 
+/* What a node must do while its disk may be an old copy (core/member/start_check.h). */
+enum ring_disk {
+    RING_DISK_HOLDS_DOTS = 1, /* a vnode with an ID from an earlier run issues no dot */
+    RING_DISK_RENEWS = 2,     /* such a vnode takes a new ID before it issues one */
+    RING_DISK_HOLDS_VOTES = 4 /* Raft replicas send nothing to other nodes */
+};
+
 /* What a node must not serve yet, because a failover may have superseded it (core/member/failover_check.h). */
 struct ring_hold {
     uint32_t databases; /* a bit for each linearizable database that it must not lead */
@@ -198,8 +205,9 @@ struct ring_view {
     uint8_t remote_datacenters; /* entries of `datacenters` after the first */
     uint8_t protocol_min;       /* the oldest protocol version that this node accepts */
     uint16_t self;              /* index of this node, or RING_NO_OWNER */
-    uint16_t
+    uint8_t
         clock_unconfirmed; /* the ring has other members, and their clocks have not confirmed this node's */
+    uint8_t disk;          /* bits of enum ring_disk */
     int64_t trusted_ms;  /* for clock_trust() */
     int64_t clock_ms;    /* for clock_follow(): this node's wall clock is wrong; 0: it is not */
     uint64_t users_copy; /* see RING_USERS_FILE */

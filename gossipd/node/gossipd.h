@@ -14,6 +14,7 @@
 #include "gossipd/node/seeds.h"
 #include "gossipd/node/settings.h"
 #include "gossipd/node/shards.h"
+#include "gossipd/node/start_host.h"
 #include "gossipd/node/stream.h"
 #include "gossipd/node/upgrade_host.h"
 #include "gossipd/node/users_copy.h"
@@ -92,6 +93,7 @@ struct gossipd {
     struct groups *groups;
     struct shards *shards;
     struct failover_host *failover;
+    struct start_host *starts;
     struct seeds *seeds;
     struct settings *settings;
     struct users_supply *users_supply;

@@ -157,6 +157,7 @@ static void fill_ring_view(struct gossipd *g)
     failover_host_fill_view(g, &g->view);
     degraded_host_fill_view(g);
     users_copy_fill_view(g);
+    start_host_fill_view(g);
     bool alone = count_members(&g->view) == 1;
 
     g->view.trusted_ms = alone ? 0 : g->trusted_ms;

@@ -146,7 +146,7 @@ static void judge_log(struct disk_replica *r, struct findings *f)
     else if (journal_guard_read(&r->log.guard) == JOURNAL_GUARD_FAILED)
         f->renew = "a write or sync of its log has failed";
     else if (has_marker(r, "renew"))
-        f->renew = "an operator has reported a rollback of the disk";
+        f->renew = "its disk was rolled back";
     else
         f->only_copy =
             identity_is_copy(r->store->data_dir, (struct identity){found->inode, found->birth_ns},

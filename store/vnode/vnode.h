@@ -27,7 +27,8 @@
  * here (a copy that came back from a backup), or it is, but has fewer commits than it once had
  * (commits.h; a copy that was written over it); the .id file is missing or names another id; a
  * record is damaged; the journal of its worker is damaged or gone, or has no end and the power was
- * cut (boot.h); a write or sync of that journal has failed (journal_guard.h). Each start of a store has dot
+ * cut (boot.h); a write or sync of that journal has failed (journal_guard.h); it is to issue a dot, and
+ * the disk may be an old copy (core/member/start_check.h). Each start of a store has dot
  * numbers of its own (starts.h); more are reserved on disk in blocks before use, and a start never goes
  * on inside a block.
  *
@@ -156,6 +157,7 @@ struct vnode {
     uint64_t last_write_ms;               /* wall time of the newest; at first, of the opening */
     struct vnode *older, *newer;          /* list of vnodes with live writes, by live_lsn */
     bool listed;
+    bool has_new_id; /* taken in this run, so no state that the disk has lost can have used it */
     struct change_log *change_log; /* NULL until a backup asks (store/changes.h) */
 
     struct page_buffer pages_live, pages_frozen;

@@ -131,6 +131,8 @@ void group_link_send_raft(void *replica, const struct node_id *to, const struct 
     ASSERT(s->view != NULL);
     if (member == RING_NO_OWNER || member == s->view->self || group_failover_is_fenced(r))
         return;
+    if (s->view->disk & RING_DISK_HOLDS_VOTES)
+        return;
     /* A held replica would win one election after the other, and never serve. */
     if (m->kind == RAFT_MSG_VOTE && group_failover_is_held(r))
         return;
