@@ -6,7 +6,7 @@
 #include "base/hist.h"
 #include "base/rand.h"
 #include "conf/conf.h"
-#include "core/antientropy/remote.h"
+#include "core/antientropy/census.h"
 #include "ipc/aside.h"
 #include "ipc/child.h"
 #include "shm/node_seg.h"
@@ -88,6 +88,8 @@ struct antientropyd {
     uint64_t shipping_rate;                     /* bytes a second */
     uint64_t gaps_closed_us[LIMIT_DATACENTERS]; /* by site, as last published */
     struct progress progress;
+
+    struct census census;
 
     /* verify.c */
     struct loop_timer verify;
@@ -216,6 +218,11 @@ uint64_t datacenters_bandwidth(const struct antientropyd *a);
 /* progress.c: is this node done with joining or draining? With each view, and every second. */
 void progress_view(struct antientropyd *a);
 void progress_tick(struct antientropyd *a);
+
+/* census_host.c. Call the first after datacenters_init(), the second for CENSUS and CENSUS_DONE, and the third every second. */
+void census_host_init(struct antientropyd *a);
+int census_host_receive(struct antientropyd *a, struct peer *p, const struct repair *m);
+void census_host_publish(struct antientropyd *a);
 
 /* pace.c: the budget, less while clients have to wait. Every 100 ms. */
 void pace_tick(struct antientropyd *a);

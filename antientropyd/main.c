@@ -47,6 +47,7 @@ static void read_ring(struct antientropyd *a)
     peers_set_view(a->peers, &a->view);
     if (datacenters_view(a) != 0)
         give_up("ring view", -ERR_NOMEM, "cannot allocate the table of remote sync times");
+    census_note_view(&a->census);
     hints_view(a);
     round_view(a);
     change_view(a);
@@ -100,6 +101,7 @@ static void on_second(struct antientropyd *a)
     standing_tick(a);
     incoming_publish(a);
     datacenters_tick(a);
+    census_host_publish(a);
     publish_peers(a);
     say_status(a);
 }
@@ -121,6 +123,8 @@ static void on_look(void *arg)
         peers_budget(a->peers, pages_spare_bandwidth(a));
     peers_remote_budget(a->peers, datacenters_bandwidth(a));
     datacenters_close_gaps(a);
+    if (a->view.epoch != 0)
+        census_tick(&a->census, datacenters_now());
     if (looks++ % SECOND == 0)
         on_second(a);
     loop_arm(a->loop, &a->second, loop_now_us(a->loop) + LOOK_US, on_look, a);
@@ -191,6 +195,13 @@ static void open_segments(struct antientropyd *a)
         worker_seg_attach(&a->workers[i], dir, i);
 }
 
+static int on_message(void *arg, struct peer *p, const struct repair *m)
+{
+    return m->kind == REPAIR_CENSUS || m->kind == REPAIR_CENSUS_DONE
+               ? census_host_receive(arg, p, m)
+               : session_message(arg, p, m);
+}
+
 static void open_connections(struct antientropyd *a)
 {
     struct local_conf local = {.runtime_dir = a->conf.node.runtime_dir,
@@ -202,8 +213,7 @@ static void open_connections(struct antientropyd *a)
                                .alternate = a->conf.cluster.secret_alternate,
                                .protocol = conf_protocol(&a->conf),
                                .listen_fd = child_fd(&a->child, "repair")};
-    struct peers_events events = {
-        .arg = a, .on_message = session_message, .on_lost = session_peer_lost};
+    struct peers_events events = {.arg = a, .on_message = on_message, .on_lost = session_peer_lost};
     char why[TLS_WHY];
     int rc = read_tls(a, &a->tls, why);
 
@@ -258,6 +268,7 @@ int main(int argc, char **argv)
     if (vnodes_init(&a->vnodes, a->conf.node.data_dir, a->conf.q_bits) != 0)
         give_up("start", -ERR_NOMEM, "cannot allocate the partition table");
     datacenters_init(a);
+    census_host_init(a);
     a->touch_known = store_touch_load(a->conf.node.data_dir, &a->seen_epoch, &a->seen_ms) == 0;
     open_connections(a);
     child_attach(&a->child, a->loop, &child_ops, a);

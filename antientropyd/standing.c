@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "store/fs/touch.h"
 
 #include <inttypes.h>
@@ -107,6 +108,7 @@ static void watch_clock(struct antientropyd *a)
     doubt_clocks(a);
     a->change_since_ms = a->clocks_ms;
     remote_clock_set(&a->remote, datacenters_now());
+    census_reset(&a->census);
     for (uint32_t p = 0; p < a->vnodes.partitions; p++) {
         struct vnode_info *v = &a->vnodes.info[p];
 
@@ -125,10 +127,12 @@ static void move_horizon(struct antientropyd *a, uint32_t p, const struct repair
 
     if (!remote_move_horizon(&a->remote, p, &v->agreed, clock_wall_ms(), since, &horizon))
         return;
+    uint64_t synced = horizon + a->remote.conf.hint_age_ms;
+
+    horizon = max_u64(census_advance(&a->census, p, horizon), vnode->horizon);
     /* Each costs a commit: not where there is nothing to purge. */
-    if (vnode->tombstones != 0 || horizon >= vnode->horizon + LATE_HORIZON_MS)
-        ask_horizon(a, p, vnode->vnode, horizon > vnode->horizon ? horizon : vnode->horizon,
-                    vnode->late, horizon + a->remote.conf.hint_age_ms);
+    if (horizon != 0 && (vnode->tombstones != 0 || horizon >= vnode->horizon + LATE_HORIZON_MS))
+        ask_horizon(a, p, vnode->vnode, horizon, vnode->late, synced);
 }
 
 static void ask_drop(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode)
@@ -140,6 +144,7 @@ static void ask_drop(struct antientropyd *a, uint32_t p, const struct repair_STA
     if (vnode->hints != 0 || vnode->dirty_since != 0 || !remote_allows_drop(&a->remote, p))
         return;
     vnodes_close(&a->vnodes, p);
+    census_note_deletion(&a->census, p, clock_mono_us());
     if (local_ask(a->local, p, &m, on_done, NULL) == 0)
         counter_add(a->counters, CTR_repair_vnodes_dropped, 1);
 }

@@ -25,6 +25,10 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct repair_datacenters, partitions_done),
     SEGMENT_FIELD(struct repair_datacenters, partitions),
     SEGMENT_FIELD(struct repair_datacenters, remote),
+    SEGMENT_FIELD(struct repair_body, holders),
+    SEGMENT_FIELD(struct repair_holders, held_ms),
+    SEGMENT_FIELD(struct repair_holders, count),
+    SEGMENT_FIELD(struct repair_holders, member),
     SEGMENT_FIELD(struct repair_row, peer_high),
     SEGMENT_FIELD(struct repair_row, peer_low),
     SEGMENT_FIELD(struct repair_row, keys_repaired),
@@ -126,17 +130,18 @@ void repair_seg_publish_copied(struct repair_seg *r, const struct repair_copied 
     slot_publish((struct slot_pair *)r->body->copied, sizeof *c, c, sizeof *c);
 }
 
-int repair_seg_read_copied(const struct repair_seg *r, struct repair_copied *out)
+static int read_slot(const uint8_t *slots, void *out, size_t size)
 {
     uint64_t generation;
     size_t len;
+    int rc = slot_read((const struct slot_pair *)slots, size, out, &len, &generation);
 
-    if (r->body == NULL)
-        return -ERR_NOTFOUND;
-    int rc =
-        slot_read((const struct slot_pair *)r->body->copied, sizeof *out, out, &len, &generation);
+    return rc == 0 && len != size ? -ERR_CORRUPT : rc;
+}
 
-    return rc == 0 && len != sizeof *out ? -ERR_CORRUPT : rc;
+int repair_seg_read_copied(const struct repair_seg *r, struct repair_copied *out)
+{
+    return r->body == NULL ? -ERR_NOTFOUND : read_slot(r->body->copied, out, sizeof *out);
 }
 
 void repair_seg_publish_datacenters(struct repair_seg *r, const struct repair_datacenters *d)
@@ -146,15 +151,21 @@ void repair_seg_publish_datacenters(struct repair_seg *r, const struct repair_da
 
 int repair_seg_read_datacenters(const struct repair_seg *r, struct repair_datacenters *out)
 {
-    uint64_t generation;
-    size_t len;
+    int rc = r->body == NULL ? -ERR_NOTFOUND : read_slot(r->body->datacenters, out, sizeof *out);
 
-    if (r->body == NULL)
-        return -ERR_NOTFOUND;
-    int rc = slot_read((const struct slot_pair *)r->body->datacenters, sizeof *out, out, &len,
-                       &generation);
+    return rc == 0 && out->count >= LIMIT_DATACENTERS ? -ERR_CORRUPT : rc;
+}
 
-    return rc == 0 && (len != sizeof *out || out->count >= LIMIT_DATACENTERS) ? -ERR_CORRUPT : rc;
+void repair_seg_publish_holders(struct repair_seg *r, const struct repair_holders *h)
+{
+    slot_publish((struct slot_pair *)r->body->holders, sizeof *h, h, sizeof *h);
+}
+
+int repair_seg_read_holders(const struct repair_seg *r, struct repair_holders *out)
+{
+    int rc = r->body == NULL ? -ERR_NOTFOUND : read_slot(r->body->holders, out, sizeof *out);
+
+    return rc == 0 && out->count > LIMIT_MEMBERS ? -ERR_CORRUPT : rc;
 }
 
 static int accept(struct repair_seg *r)

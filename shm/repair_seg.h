@@ -9,6 +9,8 @@
  *                      it and tells everybody; a stale one is a step behind, never ahead
  *   ...    datacenters antientropyd, through slot_publish(), once a second: one struct
  *                      repair_datacenters. A stale one closes no later gap in shipping
+ *   ...    holders     antientropyd, through slot_publish(), once a second: one struct
+ *                      repair_holders. A stale one delays a finding of health
  *   ...    rows[]      antientropyd; row partition * replicas + k is the k-th peer of a partition.
  *                      Numbers are stored one by one: a reader may see those of different moments in
  *                      one row, and only displays them. last_agreement_ms is stored last, with
@@ -72,6 +74,16 @@ struct repair_datacenters {
     } remote[LIMIT_DATACENTERS - 1];
 };
 
+/* The members that keep tombstones from being purged (core/antientropy/census.h). */
+struct repair_holders {
+    uint64_t held_ms; /* for how long some partition has been held back */
+    uint32_t count;
+    struct repair_holder {
+        struct node_id id;
+        uint8_t is_silent; /* otherwise it stores a partition of which it is no replica */
+    } member[LIMIT_MEMBERS];
+};
+
 struct repair_body {
     uint32_t partitions;
     uint32_t replicas;
@@ -80,6 +92,7 @@ struct repair_body {
     struct counter_block counters __attribute__((aligned(64)));
     uint8_t copied[SLOT_BYTES(sizeof(struct repair_copied))] __attribute__((aligned(64)));
     uint8_t datacenters[SLOT_BYTES(sizeof(struct repair_datacenters))] __attribute__((aligned(64)));
+    uint8_t holders[SLOT_BYTES(sizeof(struct repair_holders))] __attribute__((aligned(64)));
     struct repair_row rows[];
 };
 
@@ -110,6 +123,10 @@ int repair_seg_read_copied(const struct repair_seg *r, struct repair_copied *out
 /* Likewise. Nothing is published in a cluster that has always had one data centre. */
 void repair_seg_publish_datacenters(struct repair_seg *r, const struct repair_datacenters *d);
 int repair_seg_read_datacenters(const struct repair_seg *r, struct repair_datacenters *out);
+
+/* Likewise. */
+void repair_seg_publish_holders(struct repair_seg *r, const struct repair_holders *h);
+int repair_seg_read_holders(const struct repair_seg *r, struct repair_holders *out);
 
 /* Reader. Errors as of segment_attach(). */
 int repair_seg_attach(struct repair_seg *r, const char *dir);

@@ -320,7 +320,7 @@ const char *worker_seg_state_name(uint32_t state)
 
 const char *worker_seg_vnode_state_name(uint32_t state)
 {
-    static const char *const names[] = {"none", "open", "failed"};
+    static const char *const names[] = {"none", "open", "failed", "closed"};
 
     return state < sizeof names / sizeof names[0] ? names[state] : "unknown";
 }

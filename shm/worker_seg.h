@@ -30,7 +30,8 @@
  *          group_count    the worker's loop: the rows in use
  *          group_row[] -> the worker's loop, once for each group, with release, after the row has its space
  *          vnodes[]       the worker's loop, row p is partition p. `state` is stored last with
- *                         release; a reader may see numbers of different moments in one row
+ *                         release; a reader may see numbers of different moments in one row. Once the worker
+ *                         serves, `state` is WORKER_VNODE_NONE only if there is no vnode: the census relies on that
  *          group rows     the worker's loop, through slot_publish(): at once when a replica's state changes,
  *                         and otherwise within 100 ms, or a second for an idle shard. Unused rows have no space
  *
@@ -76,7 +77,8 @@ enum worker_state { WORKER_STARTING = 0, WORKER_SERVING = 1, WORKER_DRAINING = 2
 enum worker_vnode_state {
     WORKER_VNODE_NONE = 0,
     WORKER_VNODE_OPEN = 1,
-    WORKER_VNODE_FAILED = 2 /* the ring wants it, and it could not be made or opened */
+    WORKER_VNODE_FAILED = 2, /* the ring wants it, and it could not be made or opened */
+    WORKER_VNODE_CLOSED = 3  /* it has files, and is not open */
 };
 
 /* What this worker has taken out of producer j's ring. One cache line. */

@@ -427,10 +427,8 @@ static void publish_vnodes(struct worker *w)
         if (ring_worker_of(p, w->workers) != w->index)
             continue;
         if (store_vnode_state(w->store, p, &s) != 0) {
-            bool failed = vnode_host_failed(w, p);
-
-            worker_seg_vnode(&w->seg, p, failed ? WORKER_VNODE_FAILED : WORKER_VNODE_NONE, 0, 0, 0);
-            not_whole += failed;
+            vnode_host_publish_unopened(w, p);
+            not_whole += vnode_host_failed(w, p);
             continue;
         }
         worker_seg_vnode(&w->seg, p, WORKER_VNODE_OPEN, s.id, s.keys, handoff_host_held(w, p));

@@ -342,6 +342,28 @@ bool remote_move_horizon(const struct remote *r, uint32_t partition, const struc
                         late_ms, horizon_ms);
 }
 
+bool remote_is_replica(const struct remote *r, uint32_t partition, uint16_t member)
+{
+    const struct member *m = &r->view->members[member];
+
+    if (!datacenter_is_remote(r->view, member))
+        return ring_keeps(r->index, partition, member);
+    return remote_find_peer(r, partition, remote_find_slot(r, r->view->datacenters[m->site].id),
+                            &m->id) != NULL;
+}
+
+uint64_t remote_rings_hash(const struct remote *r)
+{
+    const struct ring_view *v = r->view;
+    uint64_t hash = r->list_hash + hash_ring(v->remote_datacenters > 0 ? v->datacenters[0].id : 0,
+                                             v->epoch, &v->proposer);
+
+    for (uint8_t dc = 1; dc < datacenter_count(v); dc++)
+        hash += hash_ring(v->datacenters[dc].id, v->datacenters[dc].epoch,
+                          &v->datacenters[dc].proposer);
+    return hash;
+}
+
 uint64_t remote_oldest_sync_ms(const struct remote *r, uint8_t dc, uint64_t now_ms)
 {
     unsigned slot = remote_find_slot(r, r->view->datacenters[dc].id);

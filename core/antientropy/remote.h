@@ -166,6 +166,12 @@ uint64_t remote_poll_ms(const struct remote *r, uint32_t partition, struct remot
 bool remote_move_horizon(const struct remote *r, uint32_t partition, const struct horizon *local,
                          uint64_t now_ms, uint64_t late_ms, uint64_t *horizon_ms);
 
+/* Does a watermark of the partition wait for a sync time with this member of the view, or is it this node's replica? */
+bool remote_is_replica(const struct remote *r, uint32_t partition, uint16_t member);
+
+/* The same on two nodes of any data centres if they list the same data centres, and know the same ring of each. */
+uint64_t remote_rings_hash(const struct remote *r);
+
 /* Do the vnodes of a ring that is being bootstrapped lack nothing? Not in a data centre that has yet to join. */
 static inline bool remote_bootstraps_in_sync(const struct ring_view *view)
 {

@@ -314,10 +314,6 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (has_wrong_type(c, put))
         return -ERR_WRONGTYPE;
     if (coord_update_applies(&c->mine, put)) {
-        if (!job->heard_primary && coord_update_keeps_old_value(c, put)) {
-            coord_answer_put(c, job->asker, &COORD_UNPROVEN);
-            return 1;
-        }
         *update = (struct coord_update){0};
         job->update = update;
         if (job->is_paged &&

@@ -7,20 +7,6 @@
 #include "core/protocol.h"
 #include "core/update/update.h"
 
-bool coord_update_keeps_old_value(const struct coord *c, const struct msg_PUT *put)
-{
-    uint64_t hint_age_ms = c->conf.late_after_ms - horizon_slack(c->conf.late_after_ms);
-    struct sibling x;
-
-    if ((put->op != PUT_UPDATE && put->op != PUT_EXPIRE) || hint_age_ms == 0 ||
-        COORD_BUG(OLD_COPY_UPDATED))
-        return false;
-    for (size_t cursor = 0; object_next(&c->mine, &cursor, &x);)
-        if (sibling_is_live(&x, c->wall_ms) && hlc_ms(x.time) + hint_age_ms <= c->wall_ms)
-            return true;
-    return false;
-}
-
 /* The conditions of a plain write have been checked, and *w says what it does. */
 static void apply_plain(const struct msg_PUT *put, const struct object_write *w,
                         struct mergeable *s)

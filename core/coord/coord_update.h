@@ -22,10 +22,6 @@ static inline bool coord_update_applies(const struct object *o, const struct msg
     return put->op == PUT_UPDATE || (object_is_mergeable(o) && !(put->flags & PUT_HAS_CONTEXT));
 }
 
-/* Would the write repeat a sibling of c->mine that is older than hint_age? The primaries may have removed parts of it, and
- * pruned those removals. So a fallback must hear a primary first. */
-bool coord_update_keeps_old_value(const struct coord *c, const struct msg_PUT *put);
-
 /* Apply the request to the state of c->mine. *w has a dot and a time, and is the write that a plain key would
  * get. It becomes the write of the new state.
  * Returns 0, COORD_UNCHANGED if there is nothing to write, a wait_reason or an error. */

@@ -16,6 +16,7 @@
 #include "gossipd/health/datacenter_show.h"
 #include "gossipd/health/loss.h"
 #include "gossipd/health/lost_pages.h"
+#include "gossipd/health/tombstone_health.h"
 #include "gossipd/health/upgrade_health.h"
 #include "gossipd/node/groups.h"
 
@@ -467,6 +468,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     lost_pages_check(g, poll->names_keys, h);
     check_replicas(h);
     check_repair(g, h);
+    tombstone_health_check(g, h);
     check_copies(g, h);
     check_balance(h);
     admin_health_datacenters_check_others(h);

@@ -222,6 +222,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
     out->keys = sums[CTR_store_whole_keys];
     out->bytes = sums[CTR_store_whole_bytes];
     out->saved_bytes = sums[CTR_store_whole_saved_bytes];
+    out->tombstones = sums[CTR_store_tombstones];
     out->superseded = superseded_databases(g);
     add_groups(g, view, out);
     if (view->remote_datacenters > 0)
@@ -365,6 +366,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .keys = r.keys,
                                      .bytes = r.bytes,
                                      .saved_bytes = r.saved_bytes,
+                                     .tombstones = r.tombstones,
                                      .sharded = r.sharded,
                                      .superseded = r.superseded,
                                      .mono_ms = r.mono_ms,
@@ -414,6 +416,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .keys = m->keys,
                          .bytes = m->bytes,
                          .saved_bytes = m->saved_bytes,
+                         .tombstones = m->tombstones,
                          .repair_age_s = m->repair_age,
                          .dropped_age_s = m->dropped_age,
                          .vnodes = m->vnodes,

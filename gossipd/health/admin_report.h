@@ -51,6 +51,7 @@ struct report {
     uint32_t in_sync;     /* replicas; 0 before PROTOCOL_SIZES */
     uint64_t keys, bytes; /* in those */
     uint64_t saved_bytes; /* the part of `bytes` that compression saves */
+    uint64_t tombstones;
     uint32_t spare_files; /* the least clients_capacity of its workers; 0 before PROTOCOL_SHARDS */
     struct disk_utilization disk; /* likewise */
     /* Seconds since every replica of the member was last repaired against every other replica.

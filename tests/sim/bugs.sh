@@ -80,7 +80,7 @@ EXCUSED_TOO_MANY 300 --ring : node .* reads a list in which only .* of .* have w
 ENTRUSTED_WITHOUT_HINT 60@100 --ring : node .* removes its hint for node .*, which does not have the object
 AGREED_WITH_GIVER 6 --scene former-owner : node .* agrees with node .*, which does not have what it has
 SHORT_LISTS_IGNORED rare --ring : reads a list in which only|a strict read does not see
-YOUNGER_IS_DEAD 6 --repair : write .*, which a fallback has kept for long, is not at node
+YOUNGER_IS_DEAD 6 --repair : node .* drops as dead what nobody has deleted
 SENT_IS_HELD 6 : replicas 0 and .* differ after
 LATE_ACK_COUNTS 60 : node .* removes its hint for node .*, which does not have the object
 ONE_SIDE_LEARNS 6@13 : node .* agrees with node .* as of a time when that had more
@@ -134,7 +134,7 @@ PRUNED_EARLY 6 : has .*, and its history gives
 EXPIRY_TAKES_LATER_WRITES 40 : has .*, and its history gives
 FIRST_UPDATE_HURRIES 6 : no order of .* requests explains their replies and
 SET_STAYS_HERE 6 : no order of .* requests explains their replies and
-LATE_UPDATE_IS_DEAD 40 --repair : acknowledged write .* is no part of the final state
+LATE_UPDATE_IS_DEAD 6 --scene late-update : an object claims to have seen write .*, which nothing supersedes, and does not have it
 SCORE_RULE_IGNORED 100 : has .*, and its history gives
 OLD_SCORE_STAYS 6 : the score tree differs from the member tree
 ADMITTED_WITHOUT_PAGES 6 : lacks a page of its object when it stores it
@@ -167,7 +167,9 @@ READ_AWAITS_LAGGING 6 --scene lagging-third : waits for the repair of a lagging 
 REPAIR_AWAITS_STALE 6 --scene lost-pages : keeps a version that nobody can repair
 PURGE_UNGUARDED 12 --scene purged-at-fallback : a purged member has come back
 INCOMPLETE_NEVER_STALE 6 --scene lone-fallback : a returning fallback answers before anti-entropy
-OLD_COPY_UPDATED 6 --scene old-copy : fallbacks update a copy that is older than hint_age
+CENSUS_SKIPS_DEAD 6 --scene old-copy : a removed member has come back
+CENSUS_IGNORES_COPIES 6 --scene late-handover : the watermark of node .* passes write .*, which node .* holds
+CENSUS_UNCONFIRMED 6 --scene late-handover : the watermark of node .* passes write .*, which node .* holds
 PULL_DROPS_PURGED 1@928482000 --mergeable --ring --cold : the query of request .* has no result
 DAMAGED_AWAIT_EACH_OTHER 1@687484494 --mergeable : differs between nodes .* after all was well again
 PULL_IGNORES_RESET 20 --scene reset-pull : a pull still waits

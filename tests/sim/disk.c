@@ -584,6 +584,7 @@ void disk_restore(struct sim *s, unsigned node)
         d->dirty_ms[k] = 0;
     }
     oracle_disk_replaced(s, node);
+    forfeit_note_restore(s, node);
     s->node[node].unnoticed = sim_percent(s, 40);
     for (unsigned p = 0; p < SIM_PARTITIONS; p++)
         if (d->vnode[p].id != 0 && !COORD_BUG(BACKUP_KEEPS_ID) && !s->node[node].unnoticed) {

@@ -7,23 +7,21 @@
 
 /* The name, what is counted, and why it is excused. */
 #define EXCUSES(X)                                                                                 \
-    X(LATE_VALUE, "values", "a sibling came from behind the tombstone horizon")                    \
-    X(LATE_WRITE, "acknowledged writes", "lost, because no primary had them within hint_age")      \
-    X(LATE_COPY, "missing copies", "no primary had the write within hint_age")                     \
-    X(FORMER_PRIMARY, "dropped copies", "only a former primary had the old, unacknowledged write") \
     X(REMOVED_WRITE, "acknowledged writes", "lost with a force-removed data centre")               \
     X(FALLBACK_WRITE, "acknowledged writes", "left at a fallback, in a run without anti-entropy")  \
-    X(WRONG_CLOCK, "siblings", "deleted and purged, but back after a clock had jumped")            \
-    X(EARLY_EXPIRY, "early expiries", "a clock was wrong")                                         \
+    X(WRONG_CLOCK, "siblings",                                                                     \
+      "purged, and stored again by a replica whose watermark a clock had voided")                  \
+    X(EARLY_EXPIRY, "early expiries", "a clock was wrong in a write of their key")                 \
     X(PAST_EXPIRY, "early expiries", "a later SET brought an expiry in the past")                  \
     X(PATCHED_WRITE, "missing copies", "the replica has the write's patch")                        \
-    X(WATERMARK_CLOCK, "moves of a watermark", "unchecked, because a clock had jumped")            \
+    X(WATERMARK_CLOCK, "moves of a watermark",                                                     \
+      "unchecked, because their node's clock was wrong in that time")                              \
     X(LATE_REPLY, "replies", "late, because a job of their key made progress")                     \
     X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \
     X(NO_QUORUM, "failed requests", "no quorum was known to be healthy")                           \
     X(LOST_PAGE, "failed requests", "each reachable primary had lost a page of the key")           \
     X(NO_PRIMARY, "failed requests",                                                               \
-      "only fallbacks were up, and they lacked the key, its pages or a recent copy")               \
+      "only fallbacks were up, and they lacked the key or its pages")                              \
     X(STALLED_PULL, "failed requests", "a pull of their key had lost a message")                   \
     X(LOST_MESSAGE, "failed requests", "a message about their key was lost meanwhile")             \
     X(RING_CHANGE, "failed requests", "a ring change needed an owner that could not serve")        \

@@ -171,10 +171,16 @@ static void set_clock(struct sim *s, unsigned node, int64_t by_ms)
         by_ms = by_ms % 1000 + (s->wrong_clocks ? llabs(by_ms) / noticed_ms * noticed_ms : 0);
     s->node[node].wall_offset_ms = by_ms;
     s->node[node].clock_jumped = true;
-    s->node[node].clock_was_off |= llabs(by_ms) > 1000;
+    if (llabs(before_ms) > 1000)
+        s->node[node].clock_wrong_us = s->now;
     sim_trace(s, "clock", node, (uint64_t)by_ms, 0);
     if (s->repair && llabs(by_ms - before_ms) > HORIZON_SLACK_MS)
         repair_clock_set(s, node);
+}
+
+bool node_clock_was_wrong(const struct sim *s, unsigned node, uint64_t since_us)
+{
+    return llabs(s->node[node].wall_offset_ms) > 1000 || s->node[node].clock_wrong_us > since_us;
 }
 
 static void carry_out(struct sim *s, enum fault_kind kind)

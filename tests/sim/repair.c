@@ -80,21 +80,38 @@ static void doubt_clocks(struct sim *s, unsigned node)
     s->node[node].doubt_ms = node_wall_ms(s, node);
 }
 
+static void forget_watermark(struct sim *s, unsigned node, unsigned partition)
+{
+    s->node[node].disk.vnode[partition].horizon_ms = 0;
+    s->node[node].disk.vnode[partition].doubts_clock = true;
+}
+
+static void raise_watermark(struct sim *s, unsigned node, unsigned partition, uint64_t horizon_ms)
+{
+    struct vnode *v = &s->node[node].disk.vnode[partition];
+
+    if (horizon_ms <= v->horizon_ms)
+        return;
+    v->horizon_ms = horizon_ms;
+    v->doubts_clock = false;
+}
+
 void repair_clock_set(struct sim *s, unsigned node)
 {
     struct repairer *r = s->node[node].repairer;
 
-    s->clock_jumped_far = true;
     if (!s->node[node].up || COORD_BUG(CLOCK_BELIEVED))
         return;
     doubt_clocks(s, node);
     for (unsigned p = 0; p < 1u << s->q_bits; p++) {
-        s->node[node].disk.vnode[p].horizon_ms = 0;
+        forget_watermark(s, node, p);
         if (r->up)
             forget_agreements(r, p, r->agreed[p].vnode);
     }
-    if (r->up)
-        remote_clock_set(&r->remote, repair_now(r));
+    if (!r->up)
+        return;
+    remote_clock_set(&r->remote, repair_now(r));
+    census_reset(&r->census);
 }
 
 static void look_at_clocks(const struct run *run)
@@ -103,7 +120,7 @@ static void look_at_clocks(const struct run *run)
     unsigned node = run->owner->node;
 
     if (exchange_clocks(run->x) != EXCHANGE_CLOCKS_RIGHT)
-        s->node[node].disk.vnode[run->partition].horizon_ms = 0;
+        forget_watermark(s, node, run->partition);
     if (exchange_clocks(run->x) == EXCHANGE_CLOCKS_DIFFER)
         doubt_clocks(s, node);
 }
@@ -123,8 +140,8 @@ static void record_agreement(struct run *run, bool counts)
         horizon_agreed(h, v->id, peer, exchange_as_of(run->x));
     if (local)
         horizon_agreed(&r->taken[run->partition], v->id, peer, exchange_taken_until(run->x));
-    if (v->standing == STANDING_WHOLE && exchange_learned(run->x) > v->horizon_ms)
-        v->horizon_ms = exchange_learned(run->x);
+    if (v->standing == STANDING_WHOLE)
+        raise_watermark(s, r->node, run->partition, exchange_learned(run->x));
 }
 
 static void settle(struct run *run)
@@ -592,12 +609,19 @@ static void care_for_primary(struct repairer *r, unsigned partition)
                             v->late_ms > node->doubt_ms ? v->late_ms : node->doubt_ms,
                             &horizon_ms)) {
         v->purges = true;
-        v->horizon_ms = horizon_ms > before_ms ? horizon_ms : before_ms;
+        if (s->dcs != NULL && horizon_ms != r->proposed_ms[partition])
+            dc_check_proposal(s, r->node, partition, horizon_ms);
+        r->proposed_ms[partition] = horizon_ms;
+        raise_watermark(s, r->node, partition,
+                        s->skips_census ? horizon_ms
+                                        : census_advance(&r->census, partition, horizon_ms));
         if (w->up)
             large_note_synced(coord_large(w->coord), partition, horizon_ms + s->hint_age_ms);
     }
     if (s->dcs != NULL && v->horizon_ms > before_ms)
         dc_check_watermark(s, r->node, partition, before_ms);
+    if (!s->skips_census && v->horizon_ms > before_ms)
+        forfeit_check_watermark(s, r->node, partition);
     if (v->purges || COORD_BUG(LATE_IS_PURGED))
         disk_purge(w, partition);
 }
@@ -651,6 +675,7 @@ static void care_for_surplus(struct repairer *r, unsigned partition)
     check_surplus(s, r->node, partition);
     if (v->standing == STANDING_AWAY)
         node->disk.back_us[partition] = s->now;
+    census_note_deletion(&r->census, partition, s->now);
     disk_vnode_drop(s, r->node, partition);
 }
 
@@ -707,6 +732,7 @@ static void tick(struct sim *s, const struct event *e)
     verify(r);
     expire_hints(r);
     note_backlogs(r);
+    census_tick(&r->census, repair_now(r));
     first = (unsigned)rand_below(sim_rand(s), 1u << s->q_bits);
     for (unsigned i = 0; i < 1u << s->q_bits; i++) {
         unsigned p = (first + i) % (1u << s->q_bits);
@@ -757,6 +783,7 @@ static void set_view(struct repairer *r)
         remote_set_table(&r->remote, table);
     }
     remote_set_view(&r->remote, &node->view, &node->index, repair_now(r));
+    census_note_view(&r->census);
     for (int i = REPAIR_POOL; i < REPAIR_RUNS; i++) {
         struct run *run = &r->run[i];
 
@@ -777,6 +804,7 @@ static void start_remote(struct repairer *r)
 
     free(r->remote.vnodes);
     remote_init(&r->remote, &conf, 1u << s->q_bits, s->trace);
+    repair_census_start(r);
     set_view(r);
 }
 
@@ -830,33 +858,6 @@ void repair_stop(struct sim *s, unsigned node)
     repair_node_gone(s, node);
 }
 
-int repair_standing(const struct worker *w, uint32_t partition, uint64_t *horizon_ms)
-{
-    const struct vnode *v = &w->sim->node[w->node].disk.vnode[partition];
-
-    *horizon_ms = 0;
-    if (!w->sim->repair || v->id == 0)
-        return w->sim->repair && !disk_is_fresh(w->sim, w->node, partition) ? STANDING_MISSING
-                                                                            : STANDING_WHOLE;
-    *horizon_ms = v->horizon_ms;
-    return v->standing;
-}
-
-bool repair_serves(const struct sim *s, unsigned node, unsigned key, bool write, uint64_t since)
-{
-    unsigned p = s->key[key].partition;
-    const struct vnode *v = &s->node[node].disk.vnode[p];
-    uint64_t horizon_ms;
-    int standing =
-        repair_standing(&s->node[node].worker[worker_of_key(s, node, key)], p, &horizon_ms);
-
-    if (!s->repair || (standing == STANDING_WHOLE && v->whole_us < since))
-        return true;
-    /* One that was away may have refused, and have been let go and made anew since. */
-    return standing == STANDING_MISSING && s->node[node].disk.back_us[p] < since &&
-           (write || !repair_is_primary(s, node, p));
-}
-
 /* What this node is no replica of is not written to with the others any more. */
 void repair_view(struct sim *s, unsigned node)
 {
@@ -872,13 +873,4 @@ void repair_view(struct sim *s, unsigned node)
         if (v->id != 0 && v->standing == STANDING_WHOLE && !repair_is_primary(s, node, p))
             v->standing = STANDING_MISSING;
     }
-}
-
-bool repair_hint_expired(const struct sim *s, unsigned node, unsigned target, unsigned key)
-{
-    if (target >= SIM_NODES &&
-        datacenter_find(&s->node[node].view, site_id(target - SIM_NODES)) == DATACENTER_NONE)
-        return true;
-    return s->repair &&
-           node_wall_ms(s, node) > s->node[node].disk.hint_ms[key][target] + s->hint_age_ms;
 }

@@ -2,6 +2,7 @@
 #ifndef CLOCKWISE_TESTS_SIM_REPAIR_H
 #define CLOCKWISE_TESTS_SIM_REPAIR_H
 
+#include "core/antientropy/census.h"
 #include "core/antientropy/coord_repair.h"
 #include "core/antientropy/exchange.h"
 #include "core/antientropy/remote.h"
@@ -43,9 +44,11 @@ struct repairer {
     bool surplus[SIM_PARTITIONS]; /* what they were agreed as */
     uint64_t next_us[SIM_PARTITIONS][SIM_NODES];
     uint64_t agreed_us[SIM_PARTITIONS]
-                      [SIM_NODES]; /* the checkers': when the last agreement ended */
+                      [SIM_NODES];        /* the checkers': when the last agreement ended */
+    uint64_t proposed_ms[SIM_PARTITIONS]; /* the last watermark that was proposed to the census */
     struct remote remote;
     struct run run[REPAIR_RUNS];
+    struct census census;
 };
 
 /* --- repair_net.c --- */
@@ -75,6 +78,10 @@ struct horizon *repair_agreements(struct repairer *r, unsigned partition);
 void repair_deliver(struct sim *s, const struct letter *l);
 /* The connection has another generation now: whoever had an exchange on it hears of it. */
 void repair_broken(struct sim *s, unsigned node, unsigned leader, unsigned follower);
+
+/* --- repair_census.c --- */
+
+void repair_census_start(struct repairer *r);
 
 /* --- repair_disk.c --- */
 

@@ -162,3 +162,39 @@ void repair_look_at_tree(struct sim *s, unsigned node, const struct repair_LOOK 
     }
     answer->entries = slice_of(buf_head(out), buf_len(out));
 }
+
+int repair_standing(const struct worker *w, uint32_t partition, uint64_t *horizon_ms)
+{
+    const struct vnode *v = &w->sim->node[w->node].disk.vnode[partition];
+
+    *horizon_ms = 0;
+    if (!w->sim->repair || v->id == 0)
+        return w->sim->repair && !disk_is_fresh(w->sim, w->node, partition) ? STANDING_MISSING
+                                                                            : STANDING_WHOLE;
+    *horizon_ms = v->horizon_ms;
+    return v->standing;
+}
+
+bool repair_serves(const struct sim *s, unsigned node, unsigned key, bool write, uint64_t since)
+{
+    unsigned p = s->key[key].partition;
+    const struct vnode *v = &s->node[node].disk.vnode[p];
+    uint64_t horizon_ms;
+    int standing =
+        repair_standing(&s->node[node].worker[worker_of_key(s, node, key)], p, &horizon_ms);
+
+    if (!s->repair || (standing == STANDING_WHOLE && v->whole_us < since))
+        return true;
+    /* One that was away may have refused, and have been let go and made anew since. */
+    return standing == STANDING_MISSING && s->node[node].disk.back_us[p] < since &&
+           (write || !repair_is_primary(s, node, p));
+}
+
+bool repair_hint_expired(const struct sim *s, unsigned node, unsigned target, unsigned key)
+{
+    if (target >= SIM_NODES &&
+        datacenter_find(&s->node[node].view, site_id(target - SIM_NODES)) == DATACENTER_NONE)
+        return true;
+    return s->repair &&
+           node_wall_ms(s, node) > s->node[node].disk.hint_ms[key][target] + s->hint_age_ms;
+}

@@ -162,6 +162,7 @@ static void adopt(struct sim *s, unsigned n, const struct doc *d)
     for (unsigned m = 0; m < s->nodes; m++) {
         v->members[m].going = d->going[m];
         v->members[m].weight = d->weight[m];
+        v->members[m].unfinished = d->state[m] == MEMBER_LEFT && !is_removed(s, m);
         if (d->state[m] == MEMBER_LEFT) {
             v->members[m].state = MEMBER_LEFT;
         } else if (v->members[m].state == MEMBER_LEFT) { /* the document that said so has lost */
@@ -329,15 +330,14 @@ static void end_copy(struct sim *s, struct copy *c)
     free(c);
 }
 
-/* Has each sibling been purged, or dropped by a watermark? One that is merely old must still be copied. */
+/* Has each sibling been purged or forfeited? One that is merely old must still be copied. */
 static bool is_discarded(struct sim *s, unsigned k, const struct blob *b)
 {
     struct bits seen, siblings, covered;
 
     oracle_seen(s, k, slice_of(b->bytes, b->len), &seen, &siblings, &covered);
     for (unsigned e = 0; e < s->key[k].event_count; e++)
-        if (bits_has(&siblings, e) && !bits_has(&s->key[k].buried, e) &&
-            !(oracle_stranded(s, k, e) && oracle_may_be_lost(s, k, e)))
+        if (bits_has(&siblings, e) && !bits_has(&s->key[k].buried, e) && !forfeit_applies(s, k, e))
             return false;
     return true;
 }

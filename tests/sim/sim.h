@@ -39,7 +39,7 @@
 #include "core/planted.h"
 #include "core/proto/msg.h"
 #include "tests/raft/streams.h"
-#include "tests/sim/check/dropped.h"
+#include "tests/sim/check/forfeit.h"
 
 #include <stdio.h>
 
@@ -128,6 +128,7 @@ struct blob {
 };
 
 struct vnode {
+    bool doubts_clock; /* a wrong clock has voided its watermark, and it has no new one yet */
     uint64_t id;       /* 0: it does not exist */
     uint64_t next;     /* the next dot */
     uint64_t reserved; /* durable: no dot above it has been issued */
@@ -295,7 +296,7 @@ struct node {
     struct repairer *repairer;
     int64_t wall_offset_ms;
     bool clock_jumped;           /* that has changed */
-    bool clock_was_off;          /* by more than a second */
+    uint64_t clock_wrong_us;     /* until then it was off by more than a second; 0: never */
     uint64_t doubt_us, doubt_ms; /* when a clock was last found to be wrong; by the wall clock */
 };
 
@@ -322,6 +323,8 @@ void worker_message(struct worker *w, unsigned from_node, unsigned from_worker,
                     const struct msg *m);
 void worker_link_down(struct worker *w, unsigned node, unsigned worker);
 uint64_t node_wall_ms(const struct sim *s, unsigned node);
+/* Has its clock been off by more than a second, at any time since then? */
+bool node_clock_was_wrong(const struct sim *s, unsigned node, uint64_t since_us);
 bool node_frozen(const struct sim *s, unsigned node);
 /* Has the node been up, all its workers too, and at full speed since then? */
 bool node_well_since(const struct sim *s, unsigned node, uint64_t since);
@@ -413,13 +416,13 @@ struct write_event { /* one dot */
     struct dot dot;
     uint64_t time;
     uint32_t write;
-    uint8_t node;               /* that coordinated it */
-    uint64_t at_us, primary_us; /* when it was written, when a primary first had it; 0: none has */
-    uint16_t primaries;   /* bit per node: those that have had it, and not lost it in a power cut */
-    uint16_t survivors;   /* those of them that keep it if a data centre is removed */
-    bool orphan;          /* that node has lost it, others have not */
-    struct bits direct;   /* events that it supersedes by its own context */
-    struct bits past;     /* and those that these supersede, and so on */
+    uint8_t node;       /* that coordinated it */
+    uint64_t at_us;     /* when it was written */
+    bool wrong_clock;   /* that of its coordinator, then */
+    uint16_t survivors; /* bit per primary that has it, and keeps it if a data centre is removed */
+    bool orphan;        /* that node has lost it, others have not */
+    struct bits direct; /* events that it supersedes by its own context */
+    struct bits past;   /* and those that these supersede, and so on */
     struct bits restores; /* of a patch: the events whose changes it has */
 
     uint16_t surviving_fallbacks; /* as `survivors`, for the nodes that are no primaries */
@@ -449,8 +452,10 @@ struct key {
     uint64_t job_ran_at;                /* the last turn of a worker with a paused update */
     struct bits buried;                 /* deletes that were purged, and all that they supersede */
     struct bits collected;              /* deletes superseded unseen, where siblings piled up */
-    struct bits stranded;               /* see oracle_stranded() */
-    bool purged_early;                  /* within hint_age of the delete, by true time */
+    struct bits forfeited;              /* see forfeit.h */
+    struct bits
+        unguarded; /* stored after their purge, by a node that had given up its watermark for a wrong clock */
+    bool purged_early; /* within hint_age of the delete, by true time */
     struct history_key *history;
     struct disk_pages *pages;
 };
@@ -518,9 +523,6 @@ void oracle_worker_gone(struct sim *s, const struct worker *w);
 void oracle_tail_lost(struct sim *s, const struct worker *w);
 /* The node's copy of the key is gone or damaged. */
 void oracle_copy_lost(struct sim *s, unsigned node, unsigned key);
-/* A node that is no longer a primary of the key holds back no watermark, and the ring change had to copy only its acknowledged
- * writes. This does nothing for a primary. */
-void oracle_note_former_primary(struct sim *s, unsigned node, unsigned key);
 /* The node's disk is now empty, or an old copy. */
 void oracle_disk_replaced(struct sim *s, unsigned node);
 void oracle_message_sent(struct sim *s, const struct worker *from, const struct msg *m);
@@ -713,10 +715,12 @@ void dc_gaps_reset(const struct worker *w);
 void dc_gaps_expired(const struct worker *w, unsigned target, unsigned key);
 void dc_gaps_tick(struct sim *s, unsigned node);
 /* A vnode's watermark has risen by its own sync times. */
+void dc_check_proposal(struct sim *s, unsigned node, unsigned partition, uint64_t horizon_ms);
 void dc_check_watermark(struct sim *s, unsigned node, unsigned partition, uint64_t before_ms);
 /* Does an event that this primary has now survive the forced removal of a data centre? */
 bool dc_preserves(const struct sim *s, unsigned node, const struct write_event *event);
 /* Has a data centre been removed by force? */
+bool dc_is_doomed(const struct sim *s, unsigned node);
 bool dc_was_removed(const struct sim *s);
 /* Has a forced removal taken all primaries that had the event? */
 bool dc_has_lost(const struct sim *s, const struct write_event *event);
@@ -762,8 +766,9 @@ struct sim {
     uint32_t pages_stalled; /* bit per node that has no room for new pages */
     uint32_t backlog;       /* so many hints for a data centre go before repair; 0: none do */
     uint64_t repair_interval_us, hint_age_ms, surplus_us;
-    bool wrong_clocks;     /* they are hours off at times, with anti-entropy */
-    bool clock_jumped_far; /* one has jumped by more than HORIZON_SLACK_MS */
+    /* Watermarks pass what fallbacks hold, as they pass an old copy of a disk. That tests the rules for late writes. */
+    bool skips_census;
+    bool wrong_clocks; /* they are hours off at times, with anti-entropy */
     struct repair_net *repair_net;
     uint64_t moved; /* objects, by anti-entropy */
     uint64_t exchanges, agreements;

@@ -186,14 +186,13 @@ static int drop_vnode(struct worker *w, const struct repair_DROP_VNODE *m)
     return rc;
 }
 
-/* A horizon survives a power cut, and a write in a journal that is not synced does not. After a cut between data centres,
+/* A horizon survives a power cut, and a write in a journal that is not synced does not. After a long outage or cut,
  * such writes are older than the next horizon, which would then declare them dead on all replicas. */
 static bool may_lose_late_writes(const struct worker *w, uint32_t partition)
 {
     struct store_vnode_state s;
 
     return w->conf.storage.durability != CONF_DURABILITY_ALWAYS &&
-           w->view.datacenters[0].state != DATACENTER_ACTIVE_ALONE &&
            store_vnode_state(w->store, partition, &s) == 0 && s.dirty_since_ms != 0 &&
            s.dirty_since_ms <= s.late_ms;
 }

@@ -130,7 +130,12 @@ static int open_loaded(struct worker *w, uint32_t partition)
 
     if (is_being_made(&w->vnodes, partition) || !store_vnode_is_loaded(w->store, partition))
         return -ERR_NOTFOUND;
-    return store_vnode_open(w->store, partition, false, &id);
+    int rc = store_vnode_open(w->store, partition, false, &id);
+
+    /* The census must see the vnode before it takes a write. */
+    if (rc == 0 && atomic_load(&w->seg.body->vnodes[partition].state) == WORKER_VNODE_NONE)
+        worker_seg_vnode(&w->seg, partition, WORKER_VNODE_OPEN, id, 0, 0);
+    return rc;
 }
 
 int vnode_host_open(struct worker *w, uint32_t partition, bool create)
@@ -202,6 +207,19 @@ bool vnode_host_failed(const struct worker *w, uint32_t partition)
     return w->vnodes.retry_us != 0 && w->vnodes.slots[partition].failed;
 }
 
+void vnode_host_publish_unopened(struct worker *w, uint32_t partition)
+{
+    bool has_files =
+        w->vnodes.slots[partition].exists ||
+        (!is_being_made(&w->vnodes, partition) && store_vnode_is_loaded(w->store, partition));
+
+    worker_seg_vnode(&w->seg, partition,
+                     vnode_host_failed(w, partition) ? WORKER_VNODE_FAILED
+                     : has_files                     ? WORKER_VNODE_CLOSED
+                                                     : WORKER_VNODE_NONE,
+                     0, 0, 0);
+}
+
 bool vnode_host_retries(struct worker *w)
 {
     struct vnode_host *h = &w->vnodes;
@@ -244,6 +262,9 @@ int vnode_host_init(struct worker *w)
 
         note_result(w, p, rc == -ERR_NOTFOUND ? 0 : rc);
     }
+    for (uint32_t p = 0; p < partitions; p++)
+        if (ring_worker_of(p, w->workers) == w->index)
+            vnode_host_publish_unopened(w, p);
     return aside_open(&h->maker, w->loop);
 }
 

@@ -43,7 +43,9 @@ void vnode_host_open_all(struct worker *w);
 
 /* Does the ring want this vnode of this worker, which has failed to make or open it? */
 bool vnode_host_failed(const struct worker *w, uint32_t partition);
-/* Is it time to try those again? Ever more seldom, and not while the disk is full. */
+/* Publish in the worker's segment whether a vnode that is not open has failed, has files, or does not exist. */
+void vnode_host_publish_unopened(struct worker *w, uint32_t partition);
+/* Is it time to try the failed ones again? Ever more seldom, and not while the disk is full. */
 bool vnode_host_retries(struct worker *w);
 
 /* Open a vnode that is not open; with `create` on, have the thread make it. As store_vnode_open(); -ERR_BUSY

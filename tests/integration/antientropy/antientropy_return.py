@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A fallback returns after more than hint_age, with a value that the primaries have deleted and purged."""
+"""A fallback returns on an old copy of its data directory, with a value that the primaries have deleted and purged."""
 import os
 import shutil
 import time
@@ -48,14 +48,19 @@ def a_returning_fallback_does_not_serve_a_purged_value():
     eventually("a note of the last contact", lambda: os.path.exists(touch_file(FALLBACK)))
     write_with_fallback("deleted")
     cluster.run("kill", FALLBACK)
+    folder = cluster.data_dir(FALLBACK)
+    shutil.copytree(folder, folder + ".old")
     cluster.run("start", 3)
+    cluster.run("start", FALLBACK)
     eventually("the delete", lambda: not isinstance(call(1, "DEL", KEY), Error))
     eventually("the purge", lambda: all(version(k, KEY, b"siblings") == 0 for k in PRIMARIES))
-    assert time.time() - os.path.getmtime(touch_file(FALLBACK)) > 1
-    for k in PRIMARIES:
+    for k in (*PRIMARIES, FALLBACK):
         cluster.run("kill", k)
+    shutil.rmtree(folder)
+    os.rename(folder + ".old", folder)
+    assert time.time() - os.path.getmtime(touch_file(FALLBACK)) > 1
     cluster.run("start", FALLBACK)
-    eventually("its own replicas, alone", lambda: version(FALLBACK, OWN_KEY, b"standing") == b"whole")
+    eventually("its own replicas, alone", lambda: version(FALLBACK, OWN_KEY, b"standing") == b"missing")
     reply = call(FALLBACK, "CW.GET", KEY, "R", 1)
     assert isinstance(reply, Error), reply
     equal(version(FALLBACK, KEY, b"standing"), b"away")

@@ -82,27 +82,6 @@ static bool has_marker(const struct sim *s, unsigned key, uint32_t nodes)
     return false;
 }
 
-/* Has one of these nodes a value from before hint_age, by its own clock? One that was replaced meanwhile may have been. */
-static bool has_old_copy(const struct sim *s, const struct request *r, uint32_t nodes)
-{
-    static struct object o;
-    struct sibling x;
-
-    for (unsigned n = 0; n < s->nodes && s->conf.late_after_ms != 0; n++) {
-        const struct blob *b = s->node[n].disk.live.object[r->key];
-
-        if ((nodes >> n & 1) == 0 || b == NULL || object_open(&o, slice_of(b->bytes, b->len)) != 0)
-            continue;
-        if (s->node[n].disk.stored_us[r->key] >= r->accepted_at)
-            return true;
-        for (size_t cursor = 0; object_next(&o, &cursor, &x);)
-            if (!(x.flags & SIBLING_TOMBSTONE) &&
-                hlc_ms(x.time) + s->hint_age_ms <= node_wall_ms(s, n))
-                return true;
-    }
-    return false;
-}
-
 /* The requests that fallbacks alone may refuse. */
 static bool needs_primary(const struct sim *s, const struct request *r, int status, uint32_t well)
 {
@@ -110,7 +89,6 @@ static bool needs_primary(const struct sim *s, const struct request *r, int stat
     if (status != -ERR_NOPRIMARIES)
         return s->key[r->key].n == 1 && status == -ERR_NOTWHOLE;
     return has_marker(s, r->key, well) ||
-           (s->mergeable && reads_first(s, r) && has_old_copy(s, r, well)) ||
            (reads_first(s, r) &&
             (s->mergeable ? history_needs_key(s, r->write) : s->write[r->write].kind != WRITE_PUT));
 }

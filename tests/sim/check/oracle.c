@@ -219,7 +219,8 @@ static void siblings_of(struct sim *s, unsigned k, const struct object *o, const
                                       .time = x.time,
                                       .write = write,
                                       .node = (uint8_t)s->storing,
-                                      .at_us = s->now};
+                                      .at_us = s->now,
+                                      .wrong_clock = node_clock_was_wrong(s, s->storing, s->now)};
             e->direct = s->write[write].has_context ? s->write[write].seen : had->covered;
             add_dead(s, key, &had->siblings, o, &e->direct);
             check_stamp(s, key, e);
@@ -279,7 +280,7 @@ static void check_object(struct sim *s, unsigned k, const struct object *o,
                      key->name, write);
         if (!bits_has(siblings, e) && covered && (s->write[write].acked || key->event[e].orphan) &&
             !bits_has(&key->past, e) && !bits_has(&key->buried, e) &&
-            events_of(&s->write[write]) == 1 && !oracle_may_lack(s, k, e))
+            events_of(&s->write[write]) == 1 && !forfeit_may_lack(s, k, e))
             sim_fail(s,
                      "%s: an object claims to have seen write %u, which nothing supersedes, and "
                      "does not have it",
@@ -336,18 +337,17 @@ static void add_overwritten(const struct key *key, struct slice object, struct b
     bits_join(seen, &overwritten);
 }
 
-/* Complete what a reader has seen with the writes that a watermark may have dropped, and count those that were due. */
-static void add_stranded(const struct sim *s, const struct key *key, const struct bits *due,
-                         struct bits *seen)
+/* Complete what a reader has seen with the forfeited writes that were due, and with what it need not miss. */
+static void add_forfeited(const struct sim *s, unsigned k, const struct bits *due,
+                          struct bits *seen)
 {
-    account_for(s, key, seen);
-    struct bits present = *seen;
+    const struct key *key = &s->key[k];
 
-    bits_join(seen, &key->stranded);
     account_for(s, key, seen);
     for (unsigned e = 0; e < key->event_count; e++)
-        if (bits_has(due, e) && !bits_has(&present, e) && bits_has(seen, e))
-            excuse_if(EXCUSE_LATE_COPY, true);
+        if (bits_has(due, e) && !bits_has(seen, e) && forfeit_may_lack(s, k, e))
+            bits_add(seen, e);
+    account_for(s, key, seen);
 }
 
 int oracle_missed(struct sim *s, unsigned k, const struct bits *due, struct slice object)
@@ -358,9 +358,9 @@ int oracle_missed(struct sim *s, unsigned k, const struct bits *due, struct slic
     oracle_seen(s, k, object, &seen, &siblings, &covered);
     add_overwritten(key, object, &seen);
     bits_join(&seen, &key->buried);
-    add_stranded(s, key, due, &seen);
+    add_forfeited(s, k, due, &seen);
     for (unsigned e = 0; e < key->event_count; e++)
-        if (bits_has(due, e) && !bits_has(&seen, e) && !oracle_may_lack(s, k, e))
+        if (bits_has(due, e) && !bits_has(&seen, e))
             return (int)e;
     return -1;
 }
@@ -395,15 +395,8 @@ static void note_primary(struct sim *s, unsigned node, unsigned k, const struct 
     for (unsigned e = 0; e < s->key[k].event_count; e++) {
         struct write_event *event = &s->key[k].event[e];
 
-        if (bits_has(&held, e) && !primary && s->dcs != NULL && dc_preserves(s, node, event))
-            event->surviving_fallbacks |= (uint16_t)(1u << node);
-        if (!bits_has(&held, e) || !primary)
-            continue;
-        event->primaries |= (uint16_t)(1u << node);
-        if (s->dcs != NULL && dc_preserves(s, node, event))
-            event->survivors |= (uint16_t)(1u << node);
-        if (event->primary_us == 0)
-            event->primary_us = s->now;
+        if (bits_has(&held, e) && dc_preserves(s, node, event))
+            *(primary ? &event->survivors : &event->surviving_fallbacks) |= (uint16_t)(1u << node);
     }
 }
 
@@ -437,7 +430,13 @@ void oracle_stored(struct sim *s, unsigned node, unsigned k, struct slice before
     if (s->coordinating)
         s->key[k].coordinated_at[node] = s->now;
     siblings_of(s, k, &o, &had, &siblings);
-    note_primary(s, node, k, &siblings);
+    if (s->dcs != NULL)
+        note_primary(s, node, k, &siblings);
+    for (unsigned e = 0;
+         s->node[node].disk.vnode[s->key[k].partition].doubts_clock && e < s->key[k].event_count;
+         e++)
+        if (bits_has(&siblings, e) && !bits_has(&had.siblings, e) && bits_has(&s->key[k].buried, e))
+            bits_add(&s->key[k].unguarded, e);
     check_object(s, k, &o, &siblings);
     sim_trace(s, "store", node, k, hash64(bytes.data, bytes.len));
 }
@@ -567,8 +566,8 @@ static void check_write_context(struct sim *s, const struct request *r, struct s
             sim_fail(s, "%s: the context after write %u lacks write %u, which the writer had seen",
                      key->name, r->write, key->event[e].write);
         if (covered && !bits_has(&seen, e) && !bits_has(&key->past, e) &&
-            !bits_has(&key->buried, e) && !bits_has(&key->stranded, e) && events_of(other) == 1 &&
-            other->acked)
+            !bits_has(&key->buried, e) && events_of(other) == 1 && other->acked &&
+            !forfeit_may_lack(s, r->key, e))
             sim_fail(s,
                      "%s: the context after write %u covers write %u, which the writer has never "
                      "seen",
@@ -654,7 +653,7 @@ void oracle_read_replied(struct sim *s, struct request *r, const struct coord_re
     bits_join(&seen, &key->buried);
     for (uint32_t i = 0; i < r->acked_before; i++)
         bits_join(&due, &s->write[key->acked[i]].events);
-    add_stranded(s, key, &due, &seen);
+    add_forfeited(s, r->key, &due, &seen);
     for (uint32_t i = 0; i < r->acked_before; i++)
         if (!overlaps(&s->write[key->acked[i]].events, &seen))
             sim_fail(s, "%s: a strict read does not see write %u, acknowledged before it began",
@@ -815,15 +814,11 @@ static void check_key(struct sim *s, unsigned k)
         if (bits_has(&siblings, e))
             items |= s->write[key->event[e].write].items;
     for (unsigned e = 0; e < key->event_count; e++)
-        if (!bits_has(&siblings, e) && (oracle_stranded(s, k, e) || bits_has(&key->stranded, e)) &&
-            oracle_may_be_lost(s, k, e)) {
+        if (!bits_has(&siblings, e) && !bits_has(&key->buried, e) && forfeit_may_lack(s, k, e)) {
             bits_add(&excused, e);
             items |= s->write[key->event[e].write].items;
         }
     bits_join(&seen, &key->buried);
-    struct bits present = seen;
-
-    account_for(s, key, &present);
     bits_join(&seen, &excused);
     if (s->dcs != NULL && b != NULL && dc_was_removed(s))
         add_overwritten(key, slice_of(b->bytes, b->len), &seen);
@@ -838,17 +833,13 @@ static void check_key(struct sim *s, unsigned k)
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&siblings, e) && bits_has(&key->buried, e) &&
             s->write[key->event[e].write].kind != WRITE_DELETE && !s->mergeable &&
-            !excuse_if(EXCUSE_WRONG_CLOCK, s->clock_jumped_far && !key->purged_early))
+            !excuse_if(EXCUSE_WRONG_CLOCK, bits_has(&key->unguarded, e) && !key->purged_early))
             sim_fail(s, "%s: write %u has come back after it was deleted and purged", key->name,
                      key->event[e].write);
     for (uint32_t i = 0; i < key->acked_count; i++) {
         const struct write *w = &s->write[key->acked[i]];
         unsigned alive = 0;
 
-        if (!s->mergeable) /* history.c counts the others */
-            excuse_if(s->dcs != NULL && dc_was_removed(s) ? EXCUSE_REMOVED_WRITE
-                                                          : EXCUSE_LATE_WRITE,
-                      !overlaps(&w->events, &present) && overlaps(&w->events, &excused));
         bool kept = !overlaps(&w->events, &seen) && oracle_is_kept(s, k, key->acked[i]);
 
         if (s->mergeable ? kept : excuse_if(EXCUSE_FALLBACK_WRITE, kept))

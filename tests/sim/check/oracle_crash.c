@@ -19,32 +19,16 @@ bool oracle_node_covers(struct sim *s, unsigned node, unsigned k, struct dot d)
            causal_covers(&o.causal, d);
 }
 
-/* A node holds back no watermark for a write that it has lost. */
 static void remove_holder(struct write_event *event, unsigned node)
 {
-    event->primaries &= (uint16_t) ~(1u << node);
+    event->survivors &= (uint16_t) ~(1u << node);
     event->surviving_fallbacks &= (uint16_t) ~(1u << node);
-    event->survivors &= event->primaries;
-    if (event->primaries == 0)
-        event->primary_us = 0;
 }
 
 void oracle_copy_lost(struct sim *s, unsigned node, unsigned k)
 {
     for (unsigned e = 0; e < s->key[k].event_count; e++)
         remove_holder(&s->key[k].event[e], node);
-}
-
-void oracle_note_former_primary(struct sim *s, unsigned node, unsigned k)
-{
-    const struct ring_walk *walk = &s->node[node].index.walk[s->key[k].partition];
-
-    for (unsigned i = 0; i < node_primaries(s, node, k); i++)
-        if (node_at(s, node, walk->member[i]) == node)
-            return;
-    for (unsigned e = 0; e < s->key[k].event_count; e++)
-        if (!s->write[s->key[k].event[e].write].acked)
-            remove_holder(&s->key[k].event[e], node);
 }
 
 void oracle_disk_replaced(struct sim *s, unsigned node)

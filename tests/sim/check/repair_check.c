@@ -34,7 +34,7 @@ bool check_buried(struct sim *s, unsigned k, const struct blob *b)
 
     oracle_seen(s, k, slice_of(b->bytes, b->len), &seen, &siblings, &covered);
     for (unsigned e = 0; e < s->key[k].event_count; e++)
-        if (bits_has(&siblings, e) && !bits_has(&s->key[k].buried, e) && !oracle_stranded(s, k, e))
+        if (bits_has(&siblings, e) && !bits_has(&s->key[k].buried, e) && !forfeit_applies(s, k, e))
             return false;
     return true;
 }
@@ -53,7 +53,7 @@ static bool holds(struct sim *s, unsigned node, unsigned k, const struct blob *b
     if (held != NULL)
         ASSERT(object_open(&opened, slice_of(held->bytes, held->len)) == 0);
     for (unsigned e = 0; e < key->event_count; e++)
-        if (bits_has(&siblings, e) && !bits_has(&key->buried, e) && !oracle_stranded(s, k, e) &&
+        if (bits_has(&siblings, e) && !bits_has(&key->buried, e) && !forfeit_applies(s, k, e) &&
             (held == NULL || !causal_covers(&opened.causal, key->event[e].dot)))
             return false;
     return true;
@@ -271,13 +271,8 @@ void check_drop(struct sim *s, unsigned node, unsigned k)
 {
     const struct blob *b = s->node[node].disk.live.object[k];
 
-    if (k < s->keys && b != NULL && !check_buried(s, k, b)) {
-        oracle_note_former_primary(s, node, k);
-        if (!excuse_if(EXCUSE_FORMER_PRIMARY, check_buried(s, k, b)))
-            sim_fail(s, "%s: node %u drops as dead what nobody has deleted", s->key[k].name, node);
-    }
-    if (b != NULL && object_open(&opened, slice_of(b->bytes, b->len)) == 0)
-        oracle_note_dropped(&opened, NULL);
+    if (k < s->keys && b != NULL && !check_buried(s, k, b))
+        sim_fail(s, "%s: node %u drops as dead what nobody has deleted", s->key[k].name, node);
 }
 
 void check_surplus(struct sim *s, unsigned node, unsigned partition)
@@ -301,7 +296,8 @@ void check_surplus(struct sim *s, unsigned node, unsigned partition)
 
 /* --- after healing --- */
 
-static const char *difference(struct sim *s)
+/* With `purging`, an object that another replica has purged counts as absent. */
+static const char *find_difference(struct sim *s, bool purging)
 {
     static char text[128];
 
@@ -314,7 +310,8 @@ static const char *difference(struct sim *s)
             const struct image *image = &s->node[walk->member[i]].disk.durable;
             uint64_t digest = 0;
 
-            if (image->object[k] != NULL && image->damaged[k] == SOUND) {
+            if (image->object[k] != NULL && image->damaged[k] == SOUND &&
+                !(purging && check_buried(s, k, image->object[k]))) {
                 ASSERT(object_open(&opened,
                                    slice_of(image->object[k]->bytes, image->object[k]->len)) == 0);
                 digest = object_digest(&opened);
@@ -329,6 +326,11 @@ static const char *difference(struct sim *s)
         }
     }
     return NULL;
+}
+
+static const char *difference(struct sim *s)
+{
+    return find_difference(s, false);
 }
 
 const char *check_vnodes(struct sim *s)
@@ -418,6 +420,14 @@ void check_repaired_by_itself(struct sim *s)
 
 /* --- scenes --- */
 
+/* The replicas must be equal now, but for a purge that has reached only some of them so far. */
+static void expect_equal(struct sim *s, const char *after)
+{
+    if (difference(s) != NULL && find_difference(s, true) != NULL)
+        sim_fail(s, "%s after %s", difference(s), after);
+    check_wait_until_none(s, difference, 2 * s->repair_interval_us + SEC(6));
+}
+
 /* A read by one replica as soon as it has links to the others, and before anti-entropy is there. */
 static struct request *read_before_repair(struct sim *s, unsigned k, unsigned node)
 {
@@ -464,8 +474,7 @@ void check_wiped(struct sim *s)
     r = read_before_repair(s, k, walk->member[1]);
     expect_all(s, r, k, walk->member[0], "a node that has lost its disk");
     sim_run_until(s, s->now + 2 * s->repair_interval_us + SEC(4));
-    if (difference(s) != NULL)
-        sim_fail(s, "%s after a lost disk", difference(s));
+    expect_equal(s, "a lost disk");
 }
 
 static void cut_off(struct sim *s, unsigned node, bool off)
@@ -500,8 +509,7 @@ void check_late(struct sim *s)
     sim_run_until(s, s->now + 2200 * s->hint_age_ms + s->repair_interval_us + SEC(1));
     cut_off(s, node, false);
     sim_run_until(s, s->now + 2 * s->repair_interval_us + SEC(5));
-    if (difference(s) != NULL)
-        sim_fail(s, "%s after a late delete", difference(s));
+    expect_equal(s, "a late delete");
 }
 
 /* Does a read of this replica alone answer with this write? */
@@ -539,6 +547,9 @@ void check_apart(struct sim *s)
     uint32_t write = s->write_count - 1;
     bool taken = shows(s, node, k, write);
 
+    s->skips_census = taken && s->options.seed % 2 == 1;
+    for (unsigned i = 0; i < s->key[k].n; i++)
+        s->skips_census &= shows(s, walk->member[i], k, write - 1);
     sim_run_until(s, s->now + 2200 * s->hint_age_ms + s->repair_interval_us + SEC(1));
     cut_off(s, node, false);
     sim_run_until(s, s->now + 2 * s->repair_interval_us + s->surplus_us + SEC(5));
@@ -546,6 +557,7 @@ void check_apart(struct sim *s)
         if (!shows(s, walk->member[i], k, write))
             sim_fail(s, "%s: write %u, which a fallback has kept for long, is not at node %u",
                      s->key[k].name, write, walk->member[i]);
+    s->skips_census = false;
 }
 
 void check_away(struct sim *s)
@@ -566,6 +578,5 @@ void check_away(struct sim *s)
     r = read_before_repair(s, k, walk->member[1]);
     expect_all(s, r, k, walk->member[0], "a node that was away for long");
     sim_run_until(s, s->now + 2 * s->repair_interval_us + SEC(4));
-    if (difference(s) != NULL)
-        sim_fail(s, "%s after a long absence", difference(s));
+    expect_equal(s, "a long absence");
 }

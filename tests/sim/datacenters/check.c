@@ -55,6 +55,11 @@ bool dc_was_removed(const struct sim *s)
     return doomed != DC_NONE && s->dcs->dc[doomed].state == DATACENTER_REMOVED;
 }
 
+bool dc_is_doomed(const struct sim *s, unsigned node)
+{
+    return s->node[node].site == s->dcs->doomed;
+}
+
 /* A node that still lists the removed data centre holds back all watermarks. */
 bool dc_preserves(const struct sim *s, unsigned node, const struct write_event *event)
 {
@@ -113,7 +118,7 @@ static void check_read(struct sim *s, const struct request *r, struct slice obje
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&siblings, e) && bits_has(&r->buried, e) &&
             s->write[key->event[e].write].kind != WRITE_DELETE &&
-            !excuse_if(EXCUSE_WRONG_CLOCK, s->clock_jumped_far && !key->purged_early))
+            !excuse_if(EXCUSE_WRONG_CLOCK, bits_has(&key->unguarded, e) && !key->purged_early))
             sim_fail(s, "%s: node %u shows write %u, which was deleted and purged", key->name,
                      r->node, key->event[e].write);
 }
@@ -124,7 +129,7 @@ static void check_update(struct sim *s, const struct request *r, const struct wr
 
     for (unsigned e = 0; e < key->event_count; e++)
         if (bits_has(&r->due, e) && !bits_has(&update->past, e) && !bits_has(&key->buried, e) &&
-            !oracle_may_lack(s, r->key, e))
+            !forfeit_may_lack(s, r->key, e))
             sim_fail(s, "%s: write %u updates a value without write %u", key->name, r->write,
                      key->event[e].write);
 }
@@ -254,7 +259,7 @@ void dc_check_shipped(struct sim *s, unsigned node, unsigned dc, unsigned k)
 
         if (copies >= needed && key->strict)
             bits_add(&s->dcs->dc[dc].settled[k], e);
-        if (copies < needed && !is_entrusted(s, node, k, event->dot) && !oracle_may_lack(s, k, e))
+        if (copies < needed && !is_entrusted(s, node, k, event->dot) && !forfeit_may_lack(s, k, e))
             sim_fail(s,
                      "%s: node %u removes its hint, and data centre %u has %u copies of write %u",
                      key->name, node, dc, copies, event->write);
@@ -293,10 +298,10 @@ void check_arrived(struct sim *s, unsigned node, unsigned dc, uint64_t watermark
             const struct write *w = &s->write[event->write];
 
             if (bits_has(arrived, e) || bits_has(&key->past, e) || bits_has(&key->buried, e) ||
-                bits_has(&key->stranded, e) || !w->acked || node_is_remote(s, node, event->node) ||
+                !w->acked || node_is_remote(s, node, event->node) ||
                 WALL_START_MS + event->at_us / 1000 >= watermark_ms || only_event(key, w) < 0)
                 continue;
-            if (!has_event(s, dc, k, e, dc_covers) && !oracle_may_lack(s, k, e))
+            if (!has_event(s, dc, k, e, dc_covers) && !forfeit_may_lack(s, k, e))
                 sim_fail(s,
                          "%s: node %u reports that data centre %u has write %u of node %u, which "
                          "it lacks",
@@ -342,26 +347,37 @@ static void check_passed_writes(struct sim *s, unsigned node, unsigned k, uint64
         const struct write_event *event = &key->event[e];
         uint64_t ms = WALL_START_MS + event->at_us / 1000 + DC_SKEW_MS;
 
-        if (ms > before_ms && ms <= horizon_ms && s->write[event->write].acked &&
-            only_event(key, &s->write[event->write]) >= 0 && !bits_has(&key->buried, e) &&
-            !bits_has(&key->past, e) && !bits_has(&key->stranded, e) &&
-            !has_event(s, node, k, e, oracle_node_covers) && !oracle_may_lack(s, k, e))
+        if (ms > before_ms && ms <= horizon_ms && !event->wrong_clock &&
+            s->write[event->write].acked && only_event(key, &s->write[event->write]) >= 0 &&
+            !bits_has(&key->buried, e) && !bits_has(&key->past, e) &&
+            !has_event(s, node, k, e, oracle_node_covers) && !forfeit_may_lack(s, k, e))
             sim_fail(s, "%s: the watermark of node %u passes write %u, which it lacks", key->name,
                      node, event->write);
     }
 }
 
-void dc_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t before_ms)
+/* The true time since when the replicas must have been compared for this watermark. */
+static uint64_t synced_since_us(const struct sim *s, uint64_t horizon_ms)
+{
+    uint64_t synced_ms = horizon_ms + s->conf.late_after_ms - DC_SKEW_MS;
+
+    return synced_ms > WALL_START_MS ? MS(synced_ms - WALL_START_MS) : 0;
+}
+
+/* The checks convert wall times to true ones. */
+static bool is_by_wrong_clock(const struct sim *s, unsigned node, uint64_t horizon_ms)
+{
+    return excuse_if(EXCUSE_WATERMARK_CLOCK,
+                     node_clock_was_wrong(s, node, synced_since_us(s, horizon_ms)));
+}
+
+void dc_check_proposal(struct sim *s, unsigned node, unsigned p, uint64_t horizon_ms)
 {
     static struct datacenter_replica_list replicas[DC_PARTITIONS];
     const struct node *n = &s->node[node];
-    uint64_t horizon_ms = n->disk.vnode[p].horizon_ms;
-    uint64_t synced_ms = horizon_ms + s->conf.late_after_ms - DC_SKEW_MS;
-    uint64_t since_us = synced_ms > WALL_START_MS ? MS(synced_ms - WALL_START_MS) : 0;
+    uint64_t since_us = synced_since_us(s, horizon_ms);
 
-    sim_trace(s, "watermark", node, p, horizon_ms);
-    /* The checks below convert wall times to true ones. */
-    if (excuse_if(EXCUSE_WATERMARK_CLOCK, s->clock_jumped_far))
+    if (is_by_wrong_clock(s, node, horizon_ms))
         return;
     for (uint8_t i = 0; i < n->index.walk[p].primaries; i++)
         check_replica(s, node, p, node_at(s, node, n->index.walk[p].member[i]), since_us);
@@ -370,8 +386,17 @@ void dc_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t befor
         for (uint8_t i = 0; i < replicas[p].count; i++)
             check_replica(s, node, p, node_at(s, node, replicas[p].member[i]), since_us);
     }
+}
+
+void dc_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t before_ms)
+{
+    uint64_t horizon_ms = s->node[node].disk.vnode[p].horizon_ms;
+
+    sim_trace(s, "watermark", node, p, horizon_ms);
+    if ((s->amnesiacs >> node & 1) != 0 || is_by_wrong_clock(s, node, horizon_ms))
+        return;
     FOR_ROWS (s, p, k)
-        if (k < s->keys && (s->amnesiacs >> node & 1) == 0)
+        if (k < s->keys)
             check_passed_writes(s, node, k, before_ms, horizon_ms);
 }
 
@@ -392,7 +417,7 @@ static void check_drained(struct sim *s, unsigned node, unsigned k)
         for (unsigned dc = 0; dc < s->dcs->count; dc++)
             if (dc != s->node[node].site)
                 copies += count_copies(s, dc, k, key->event[e].dot);
-        if (copies == 0 && !oracle_may_lack(s, k, e))
+        if (copies == 0 && !forfeit_may_lack(s, k, e))
             sim_fail(s, "%s: the data centre of node %u leaves with write %u", key->name, node,
                      key->event[e].write);
     }

@@ -10,16 +10,18 @@ static void add_members(const struct sim *s, unsigned self, unsigned dc, const s
         unsigned n = s->dcs->dc[dc].first + i;
         bool faulty = (s->dcs->node[self].faulty >> n & 1) != 0;
 
-        v->members[ring_node_count(v) + i] = (struct member){.id = s->node[n].id,
-                                                             .workers = (uint16_t)s->workers,
-                                                             .weight = ring->weight[i],
-                                                             .state = ring->left[i] ? MEMBER_LEFT
-                                                                      : faulty      ? MEMBER_FAULTY
-                                                                                    : MEMBER_ALIVE,
-                                                             .protocol = s->protocol,
-                                                             .going = ring->going[i],
-                                                             .written_off = ring->written_off[i],
-                                                             .site = v->remote_datacenters};
+        v->members[ring_node_count(v) + i] =
+            (struct member){.id = s->node[n].id,
+                            .workers = (uint16_t)s->workers,
+                            .weight = ring->weight[i],
+                            .state = ring->left[i] ? MEMBER_LEFT
+                                     : faulty      ? MEMBER_FAULTY
+                                                   : MEMBER_ALIVE,
+                            .protocol = s->protocol,
+                            .going = ring->going[i],
+                            .written_off = ring->written_off[i],
+                            .unfinished = ring->left[i] && !(s->removed >> n & 1),
+                            .site = v->remote_datacenters};
     }
 }
 

@@ -23,15 +23,12 @@ enum { SPLIT_WRITES = 16 };
 struct history {
     struct model model;
     struct bits events; /* of the key */
-    struct bits pruned; /* adds whose removal was behind a coordinator's horizon */
-    bool late;          /* the last join has differed from the model because of the horizon */
 };
 
 struct history_key {
     struct wire_mix mix;
     unsigned commands; /* drawn so far */
     struct model_adds adds;
-    struct bits beginnings; /* events that created the key, or left a plain sibling */
     unsigned count;
     unsigned joins; /* in a row */
     uint64_t join_start_ms[SIM_NODES];
@@ -121,10 +118,10 @@ static void expire(struct sim *s, unsigned k, struct history *h)
     const struct model_adds *adds = &key_of(s, k)->adds;
     /* An expiry in the past takes effect when the SET that brings it runs. */
     uint64_t set_ms = hlc_ms(h->model.expiry_time);
-    bool clock_was_off = false;
+    bool clock_was_off = false; /* in a write of this history */
 
-    for (unsigned n = 0; n < s->nodes; n++)
-        clock_was_off |= s->node[n].clock_was_off;
+    for (unsigned e = 0; e < s->key[k].event_count; e++)
+        clock_was_off |= bits_has(&h->events, e) && s->key[k].event[e].wrong_clock;
     for (unsigned i = 0; h->model.expiry_ms != 0 && i < adds->count; i++)
         if (model_is_live(&h->model, i) &&
             adds->add[i].write.now_ms > h->model.expiry_ms + SKEW_MS &&
@@ -135,100 +132,12 @@ static void expire(struct sim *s, unsigned k, struct history *h)
     model_clear(&h->model, adds);
 }
 
-/* The documented limit: a write that reaches no primary before the horizon counts as deleted, unless the key has been there
- * since before that write. */
-static bool may_be_dropped(struct sim *s, unsigned k, unsigned e, const struct history *h)
-{
-    const struct key *key = &s->key[k];
-    uint64_t begun = 0; /* stays 0 if the key has been purged */
-
-    for (unsigned i = 0; i < key->event_count; i++)
-        if (bits_has(&key_of(s, k)->beginnings, i) && bits_has(&h->events, i) &&
-            key->event[i].time > begun)
-            begun = key->event[i].time;
-    return oracle_stranded(s, k, e) && (begun == 0 || begun >= key->event[e].time);
-}
-
-/* The adds about which the siblings of one object disagree. */
-struct dispute {
-    struct bits live; /* in some sibling */
-    /* Live in a sibling that has a write from behind the horizon, or that a fallback wrote. */
-    struct bits late;
-    struct bits recorded; /* some sibling must have a record of their removal */
-};
-
-static bool has_late_write(struct sim *s, unsigned k, const struct history *h)
-{
-    const struct key *key = &s->key[k];
-
-    for (unsigned e = 0; e < key->event_count; e++)
-        if (bits_has(&h->events, e) && (bits_has(&key->buried, e) || oracle_is_late(s, k, e)))
-            return true;
-    return false;
-}
-
-/* No horizon waits for a fallback, so its update can repeat adds whose removal the primaries have pruned. */
-static bool is_fallbacks_update(struct sim *s, unsigned k, struct dot dot)
-{
-    const struct write_event *event = &s->key[k].event[event_of(s, k, dot)];
-
-    return s->repair && event->primary_us != event->at_us;
-}
-
-static void add_to_dispute(struct dispute *d, const struct history *sibling, bool late)
-{
-    const struct model *m = &sibling->model;
-
-    for (unsigned i = 0; i < SIM_WORDS; i++) {
-        d->live.w[i] |= m->seen.w[i] & ~m->removed.w[i];
-        d->late.w[i] |= late ? m->seen.w[i] & ~m->removed.w[i] : 0;
-        d->recorded.w[i] |= m->removed.w[i] & ~sibling->pruned.w[i];
-    }
-}
-
-/* The documented limits concern single adds. A late write may bring one back if no sibling has a record of its removal. One from
- * behind the horizon may be lost. The history follows the product in these adds alone, so every value is still compared. */
-static void settle_dispute(struct sim *s, unsigned k, struct slice object, uint64_t now_ms,
-                           const struct dispute *d, struct history *h)
-{
-    const struct model_adds *adds = &key_of(s, k)->adds;
-    struct bits open = {{0}};
-    bool any = false;
-
-    for (unsigned i = 0; i < SIM_WORDS; i++)
-        h->pruned.w[i] &= ~d->recorded.w[i];
-    for (unsigned i = 0; i < adds->count; i++) {
-        unsigned e = adds->add[i].event;
-
-        if (bits_has(&d->live, i) &&
-            (model_is_live(&h->model, i)
-                 ? bits_has(&s->key[k].buried, e) ||
-                       (bits_has(&s->key[k].stranded, e) && may_be_dropped(s, k, e, h))
-                 : bits_has(&h->pruned, i) && bits_has(&d->late, i))) {
-            bits_add(&open, i);
-            any = true;
-        }
-    }
-    if (!any)
-        return;
-    struct bits live = wire_live_adds(s, k, object, now_ms, adds, &open);
-
-    for (unsigned i = 0; i < adds->count; i++) {
-        if (!bits_has(&open, i) || bits_has(&live, i) == model_is_live(&h->model, i))
-            continue;
-        h->late = true;
-        bits_set(&h->model.removed, i, !bits_has(&live, i));
-        bits_set(&h->pruned, i, !bits_has(&live, i));
-    }
-}
-
 static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms, struct history *h)
 {
     static struct object o;
     static struct sibling siblings[LIMIT_SIBLINGS_MERGED + 1];
     const struct model_adds *adds = &key_of(s, k)->adds;
     struct sibling plain = {0};
-    struct dispute dispute = {0};
     unsigned count = 0;
     bool live = false;
 
@@ -259,9 +168,6 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
                    s->key[k].name, s->key[k].event[event_of(s, k, x->dot)].write,
                    (unsigned long long)hlc_ms(x->time), model_type(&m, adds),
                    (unsigned long long)hlc_ms(m.created), (unsigned long long)m.expiry_ms);
-        add_to_dispute(&dispute, own,
-                       count > 1 &&
-                           (has_late_write(s, k, own) || is_fallbacks_update(s, k, x->dot)));
         live |= exists && !model_has_expired(&m, now_ms);
         /* The key had expired before this writer created it anew, or before it wrote without knowing. */
         if (exists && (model_has_expired(&h->model, hlc_ms(m.created)) ||
@@ -272,14 +178,11 @@ static void load(struct sim *s, unsigned k, struct slice object, uint64_t now_ms
         }
         model_join(&h->model, &m);
         bits_join(&h->events, &own->events);
-        bits_join(&h->pruned, &own->pruned);
     }
     if (model_has_expired(&h->model, now_ms))
         expire(s, k, h);
     if (!live)
         model_clear(&h->model, adds);
-    if (count > 1)
-        settle_dispute(s, k, object, now_ms, &dispute, h);
 }
 
 void history_of_object(struct sim *s, unsigned k, struct slice object, uint64_t now_ms,
@@ -300,9 +203,7 @@ static void compare(struct sim *s, unsigned k, const struct history *h, struct s
     model_describe(&h->model, &key_of(s, k)->adds, now_ms, expected);
     wire_describe(s, k, object, now_ms, found);
     if (s->options.log)
-        printf("           %s: %s has %s%s\n", s->key[k].name, what, found,
-               h->late ? " (excused)" : "");
-    excuse_if(EXCUSE_LATE_VALUE, h->late);
+        printf("           %s: %s has %s\n", s->key[k].name, what, found);
     if (strcmp(expected, found) != 0)
         sim_fail(s, "%s: %s has \"%s\", and its history gives \"%s\"", s->key[k].name, what, found,
                  expected);
@@ -497,7 +398,9 @@ void history_check_release(const struct worker *worker, const struct position *p
         if (other.model.expiry_time > own.model.expiry_time &&
             hlc_ms(other.model.expiry_time) < own.model.expiry_ms &&
             model_type(&other.model, &key_of(s, k)->adds) != MERGEABLE_NONE &&
-            !excuse_if(EXCUSE_EARLY_EXPIRY, s->clock_jumped_far))
+            !excuse_if(EXCUSE_EARLY_EXPIRY,
+                       node_clock_was_wrong(s, worker->node,
+                                            MS(hlc_ms(other.model.expiry_time) - WALL_START_MS))))
             sim_fail(s, "%s: node %u drops the members, and node %u has extended their expiry",
                      s->key[k].name, worker->node, n);
     }
@@ -537,26 +440,6 @@ void history_predict_internal(const struct worker *worker, const struct position
         w.history->patch = *patch;
     s->key[w.key].coordinated_at[worker->node] = s->now;
     s->current_write = oracle_write(s, &w);
-}
-
-static void note_removals(struct sim *s, unsigned node, unsigned k, uint64_t now_ms,
-                          struct history *h)
-{
-    struct model_adds *adds = &key_of(s, k)->adds;
-    uint64_t horizon_ms = 0;
-
-    repair_standing(&s->node[node].worker[worker_of_key(s, node, k)], s->key[k].partition,
-                    &horizon_ms);
-    for (unsigned i = 0; i < adds->count; i++) {
-        struct model_add *add = &adds->add[i];
-
-        if (!bits_has(&h->model.removed, i))
-            continue;
-        if (add->removed_ms == 0 || add->removed_ms > now_ms)
-            add->removed_ms = now_ms;
-        if (add->removed_ms <= horizon_ms)
-            bits_add(&h->pruned, i);
-    }
 }
 
 /* Empty for a plain sibling. */
@@ -618,10 +501,7 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
                                    : changed_members(&key->adds, &before, &h->model);
     for (unsigned i = first; i < key->adds.count; i++)
         key->adds.add[i].event = key->count;
-    if (h->model.created == write.time || object.data[0] != OBJECT_FORMAT_MERGEABLE)
-        bits_add(&key->beginnings, key->count);
     bits_add(&h->events, key->count++);
-    note_removals(s, node, k, write.now_ms, h);
     if (w->kind == WRITE_EXPIRE)
         w->kind = WRITE_UPDATE; /* it has a dot, so the oracle must find it again */
     wire_log(s, k, &w->history->request);
@@ -678,7 +558,8 @@ static void check_stays_purged(struct sim *s, unsigned k, unsigned node)
                     bits_has(&s->key[k].buried, event_of(s, k, x.dot));
 
         if (!excuse_if(EXCUSE_WRONG_CLOCK,
-                       back && s->clock_jumped_far && !s->key[k].purged_early) &&
+                       back && bits_has(&s->key[k].unguarded, event_of(s, k, x.dot)) &&
+                           !s->key[k].purged_early) &&
             back)
             sim_fail(s, "%s: a write has come back after it was deleted and purged",
                      s->key[k].name);
@@ -700,16 +581,13 @@ static void check_final(struct sim *s, unsigned k)
             bits_join(&buried, &key->event[e].restores);
     for (unsigned e = 0; e < key->event_count; e++) {
         bool lost = !bits_has(&h.events, e) && !bits_has(&buried, e);
-        bool explained = lost && oracle_may_be_lost(s, k, e);
 
         if (lost && s->options.log)
             printf("           %s: lacks write %u, made by node %u at %.6f\n", key->name,
                    key->event[e].write, key->event[e].node, (double)key->event[e].at_us / 1e6);
         if (s->write[key->event[e].write].acked &&
             !excuse_if(EXCUSE_FALLBACK_WRITE, lost && oracle_is_kept(s, k, key->event[e].write)) &&
-            !(s->dcs != NULL &&
-              excuse_if(EXCUSE_REMOVED_WRITE, explained && dc_has_lost(s, &key->event[e]))) &&
-            !excuse_if(EXCUSE_LATE_WRITE, explained && may_be_dropped(s, k, e, &h)) && lost)
+            lost && !forfeit_may_lack(s, k, e))
             sim_fail(s, "%s: acknowledged write %u is no part of the final state", key->name,
                      key->event[e].write);
     }

@@ -43,10 +43,6 @@ void wire_log(const struct sim *s, unsigned key, const struct model_request *req
 /* A bit for each member that an encoded state has without its pages. WIRE_EVERYTHING unless it has a tree or is the patch of one. */
 uint32_t wire_edited_members(struct slice state);
 
-/* Those of the `wanted` adds that count in the value of an encoded object. */
-struct bits wire_live_adds(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
-                           const struct model_adds *adds, const struct bits *wanted);
-
 /* As history_draw_write(), with these commands. */
 uint32_t history_add_write(struct sim *s, unsigned key, struct model_request commands);
 

@@ -33,8 +33,7 @@ struct model_request {
 struct model_add {
     struct model_command command;
     struct mergeable_write write;
-    unsigned event;      /* of the key */
-    uint64_t removed_ms; /* the earliest removal anywhere; 0: none */
+    unsigned event; /* of the key */
 };
 
 /* All adds of one key. */

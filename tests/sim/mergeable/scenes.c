@@ -111,6 +111,7 @@ static void write_with_patch(struct sim *s)
 /* The only copy of a write is a patch, which reaches the primaries from behind their horizon. */
 static void play_late_patch(struct sim *s)
 {
+    s->skips_census = s->options.seed % 2 == 1;
     write_with_patch(s);
     disk_wipe(s, node_of(s, FIRST));
     run_only(s, PRIMARIES);
@@ -396,13 +397,29 @@ static const struct blob *object_at(const struct sim *s, unsigned place)
 
 static void delete_and_purge(struct sim *s)
 {
-    run_only(s, PRIMARIES);
+    run_only(s, ALL_NODES);
     pass_time(s, SEC(8));
     run_command(s, FIRST, MODEL_DEL, 0);
     pass_time(s, 2 * LONG_US);
+    run_only(s, PRIMARIES);
     for (unsigned place = FIRST; place <= THIRD; place++)
         if (object_at(s, place) != NULL)
             sim_fail(s, "a primary has not purged the key of the scene");
+}
+
+/* The fallback is down, and has an old copy of its data directory, with a key that the primaries have purged. */
+static void purge_behind_fallback(struct sim *s)
+{
+    unsigned node = node_of(s, FALLBACK);
+
+    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
+    run_command(s, FIRST, MODEL_INCREMENT, 0);
+    pass_time(s, SEC(1));
+    disk_backup(s, node);
+    delete_and_purge(s);
+    do
+        disk_restore(s, node);
+    while (!s->node[node].unnoticed);
 }
 
 /* Without the first primary, whose new dots would cover its old ones. */
@@ -441,9 +458,7 @@ static void expect_no_purged_member(struct sim *s, unsigned holder)
 /* A fallback returns with a purged key, while the first primary has a new disk and so no watermark. */
 static void play_purged_at_fallback(struct sim *s)
 {
-    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
-    run_command(s, FIRST, MODEL_INCREMENT, 0);
-    delete_and_purge(s);
+    purge_behind_fallback(s);
     run_only(s, PLACE(SECOND) | PLACE(THIRD));
     disk_wipe(s, node_of(s, FIRST));
     expect_no_purged_member(s, FALLBACK);
@@ -452,9 +467,7 @@ static void play_purged_at_fallback(struct sim *s)
 /* A fallback returns with a purged key that has been created again. It must drop its version before it meets the first primary. */
 static void play_purged_and_created(struct sim *s)
 {
-    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
-    run_command(s, FIRST, MODEL_INCREMENT, 0);
-    delete_and_purge(s);
+    purge_behind_fallback(s);
     create_again(s);
     run_only(s, ALL_NODES & ~PLACE(FIRST));
     node_gossip(s, node_of(s, FIRST), MEMBER_FAULTY); /* or the fallback waits to consult it */
@@ -466,9 +479,7 @@ static void play_purged_and_created(struct sim *s)
 /* A fallback returns with a purged key while all primaries are down. */
 static void play_lone_fallback(struct sim *s)
 {
-    run_only(s, PLACE(FIRST) | PLACE(FALLBACK));
-    run_command(s, FIRST, MODEL_INCREMENT, 0);
-    delete_and_purge(s);
+    purge_behind_fallback(s);
     run_only(s, PLACE(FALLBACK));
     const struct request *read = client_check_one(s, KEY, node_of(s, FALLBACK), 1);
 
@@ -535,26 +546,76 @@ static void play_purged_pages(struct sim *s)
     expect_no_purged_member(s, SECOND);
 }
 
-/* The primaries may have removed members of that copy, and pruned the removals. */
+static void cut_off_fallbacks(struct sim *s, uint64_t duration_us)
+{
+    for (unsigned primary = FIRST; primary <= THIRD; primary++)
+        for (unsigned fallback = FALLBACK; fallback < NODES; fallback++)
+            fault_cut(s, node_of(s, primary), node_of(s, fallback), duration_us);
+    pass_time(s, SEC(2));
+}
+
+/* The fallbacks are cut off with a copy for long, and update it. The primaries must not purge the tombstone of that key. */
 static void play_old_copy(struct sim *s)
 {
-    struct model_request request = {1, {{.op = MODEL_ASSIGN, .type = MERGEABLE_HASH, .member = 1}}};
+    char removed[MODEL_TEXT] = "";
 
     run_only(s, PLACE(FIRST) | PLACE(FALLBACK) | PLACE(LAST_FALLBACK));
     run_command(s, FIRST, MODEL_INCREMENT, 0);
-    run_only(s, PLACE(FALLBACK) | PLACE(LAST_FALLBACK));
+    pass_time(s, SEC(1));
+    cut_off_fallbacks(s, 3 * LONG_US);
+    run_only(s, ALL_NODES);
+    pass_time(s, SEC(8));
+    run_command(s, FIRST, MODEL_DEL, 0);
+    pass_time(s, 2 * LONG_US);
     run_command(s, FALLBACK, MODEL_ASSIGN, LAST_MEMBER);
-    pass_time(s, MS(s->hint_age_ms));
-    client_check_attempt(s, history_add_write(s, KEY, request), node_of(s, FALLBACK));
-    const struct request *update = s->request[s->request_count - 1];
+    pass_time(s, 2 * LONG_US);
+    model_print(removed, " %s=", model_name(MERGEABLE_HASH, 1));
+    if (strstr(expect_member(s, FIRST, 3, LAST_MEMBER), removed) != NULL)
+        sim_fail(s, "a removed member has come back");
+}
 
-    client_check_wait(s);
-    if (update->status != -ERR_NOPRIMARIES)
-        sim_fail(s, "fallbacks update a copy that is older than hint_age");
+/* The update of the fallbacks arrives behind the watermark. The key is older, so it has not been purged. */
+static void play_late_update(struct sim *s)
+{
+    s->skips_census = true;
+    cut_off_fallbacks(s, LONG_US);
+    run_command(s, FALLBACK, MODEL_ASSIGN, LAST_MEMBER);
+    pass_time(s, SEC(1));
+    run_command(s, FIRST, MODEL_ASSIGN, 0);
+    pass_time(s, 2 * LONG_US);
+    expect_member(s, FIRST, 3, LAST_MEMBER);
+}
+
+/* Let only the nodes at these places compare their replicas. */
+static void compare_only(struct sim *s, unsigned places, uint64_t duration_us)
+{
+    for (unsigned from = 0; from < NODES; from++)
+        for (unsigned to = 0; to < NODES; to++)
+            s->node[node_of(s, from)].repairer->next_us[s->key[KEY].partition][node_of(s, to)] =
+                ((PLACE(from) | PLACE(to)) & ~places) == 0 ? 0 : s->now + duration_us + SEC(1);
+    pass_time(s, duration_us);
+}
+
+/* The fallbacks return with a write whose hints have expired. They answer the census long before they hand it over. One of them then
+ * gives it to a single primary, and both lose their disks. */
+static void play_late_handover(struct sim *s)
+{
+    s->amnesiacs |= 1u << node_of(s, FALLBACK) | 1u << node_of(s, LAST_FALLBACK);
+    pass_time(s, LONG_US); /* the primaries get watermarks */
+    cut_off_fallbacks(s, LONG_US);
+    run_command(s, FALLBACK, MODEL_ASSIGN, LAST_MEMBER);
+    compare_only(s, PRIMARIES, 2 * LONG_US);
+    compare_only(s, 0, SEC(1));
+    compare_only(s, PLACE(SECOND) | PLACE(FALLBACK), SEC(4));
+    s->repair_paused = true;
+    run_only(s, PRIMARIES);
+    disk_wipe(s, node_of(s, FALLBACK));
+    disk_wipe(s, node_of(s, LAST_FALLBACK));
     run_only(s, ALL_NODES);
     pass_time(s, LONG_US);
-    run_command(s, FALLBACK, MODEL_ASSIGN, 1);
-    expect_member(s, FIRST, 3, LAST_MEMBER);
+    s->repair_paused = false;
+    pass_time(s, LONG_US);
+    expect_member(s, THIRD, 3, LAST_MEMBER);
 }
 
 #define ON_HASH(what, which)                                                                       \
@@ -627,6 +688,8 @@ static const struct scene {
     {"stale-hints", play_stale_hints, 3, false, 60000, 96},
     {"late-refusal", play_late_refusal, 3, false, 60000, 48},
     {"old-copy", play_old_copy, 3, false, 4000, 96},
+    {"late-update", play_late_update, 3, false, 4000, 1024},
+    {"late-handover", play_late_handover, 3, false, 4000, 96},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };
 

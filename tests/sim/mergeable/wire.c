@@ -301,55 +301,6 @@ static void resolve(struct mergeable *state, uint64_t now_ms)
     mergeable_resolve_free(&resolver);
 }
 
-static bool has_add(const struct mergeable *state, const struct model_add *add)
-{
-    const struct model_command *command = &add->command;
-    struct dot dot = add->write.dot;
-    struct mergeable_range cells =
-        mergeable_find(state, command->type, slice_str(model_name(command->type, command->member)));
-
-    for (uint32_t i = cells.first; i < cells.end; i++) {
-        const struct mergeable_cell *c = state->cells[i];
-
-        if (c->dot.vnode != dot.vnode ||
-            (c->kind == MERGEABLE_VALUE) != (command->op == MODEL_ASSIGN))
-            continue;
-        if (c->dot.n <= dot.n && c->reset.n < dot.n && dot.n <= mergeable_last_write(c).n)
-            return true;
-    }
-    return false;
-}
-
-struct bits wire_live_adds(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
-                           const struct model_adds *adds, const struct bits *wanted)
-{
-    static struct object o;
-    struct page_store store = pages_of_all_nodes(s, key);
-    struct mergeable state;
-    struct bits live = {{0}};
-
-    ASSERT(object_open(&o, object) == 0 && object_mergeable_load(&o, now_ms, &state) == 0);
-    state.store = &store;
-    resolve(&state, now_ms);
-    for (unsigned i = 0; i < adds->count; i++) {
-        const struct model_command *c = &adds->add[i].command;
-        bool paged = state.paged != NULL && c->type != MERGEABLE_STRING;
-
-        if (!bits_has(wanted, i))
-            continue;
-        struct mergeable_opened m = {0};
-
-        if (paged)
-            mergeable_open_member(&state, mergeable_hash(slice_str(model_name(c->type, c->member))),
-                                  &m);
-        if (has_add(paged ? &m.cells : &state, &adds->add[i]))
-            bits_add(&live, i);
-        mergeable_free(&m.cells);
-    }
-    mergeable_free(&state);
-    return live;
-}
-
 void wire_describe(struct sim *s, unsigned key, struct slice object, uint64_t now_ms,
                    char text[MODEL_TEXT])
 {
