@@ -1,5 +1,5 @@
 /* Inside of struct store, shared by store.c, records.c, writeback.c, stuck.c, repair.c, recover.c, preload.c,
- * compact.c, idle.c, summary.c, pages.c and scan.c alone. */
+ * compact.c, idle.c, summary.c, pages.c, tally.c and scan.c alone. */
 #ifndef CLOCKWISE_STORE_ENGINE_H
 #define CLOCKWISE_STORE_ENGINE_H
 
@@ -15,6 +15,7 @@
 #include "store/preload.h"
 #include "store/row/bucket.h"
 #include "store/store.h"
+#include "store/tally.h"
 #include "store/vnode/vnode.h"
 
 #include <stdatomic.h>
@@ -102,6 +103,15 @@ struct store {
     const struct vnode *last_read_vnode;
     struct old_row last_read;
     uint64_t last_read_key_hash;
+
+    /* The key that store_get() has last looked for in a file in this turn, for tally_note_put(). */
+    struct {
+        const struct vnode *vnode; /* NULL: none */
+        struct position pos;
+        uint64_t lifetime;
+    } last_lookup;
+    struct store_tally tally;
+
     struct buf nothing; /* scratch: a row to be removed */
 };
 

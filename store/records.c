@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "core/object/object_lifetime.h"
 #include "store/changes.h"
 #include "store/room.h"
 #include "store/row/index_row.h"
@@ -73,7 +74,7 @@ void engine_note_reader(struct store *s, struct vnode *v)
 
 void engine_reset_readers(struct store *s)
 {
-    s->last_read_vnode = NULL;
+    s->last_read_vnode = s->last_lookup.vnode = NULL;
     while (s->readers != NULL) {
         struct vnode *v = s->readers;
 
@@ -98,12 +99,20 @@ static void remember_read(struct store *s, const struct vnode *v, const struct p
     struct index_times times = {0};
 
     index_times_add(&times, o);
-    if (!times.alive || times.expiry != 0 ||
+    if (!times.alive || times.expiry != 0 || o->sibling_count > 1 ||
         !(object_is_packed(bucket) || o->encoded.len == bucket.len))
         return;
     s->last_read_vnode = v;
     s->last_read = (struct old_row){*pos, NULL, object_digest(o), (uint32_t)bucket.len};
     s->last_read_key_hash = hash64(o->key.data, o->key.len);
+}
+
+static void remember_lookup(struct store *s, const struct vnode *v, const struct position *pos,
+                            uint64_t lifetime)
+{
+    s->last_lookup.vnode = v;
+    s->last_lookup.pos = *pos;
+    s->last_lookup.lifetime = lifetime;
 }
 
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
@@ -126,16 +135,23 @@ int store_get(struct store *s, uint32_t partition, const struct position *pos, s
     engine_note_reader(s, v);
     err = mixed_table_get(mixed_table_of(v->env, LMDB_DATA), slice_of(pos->b, sizeof pos->b),
                           &bucket);
+    if (err == -ERR_NOTFOUND)
+        remember_lookup(s, v, pos, LIFETIME_NONE);
     if (err != 0)
         return engine_read_failed(s, v, err);
     err = bucket_find(bucket, key, &s->reader);
     if (err == -ERR_CORRUPT)
         engine_damaged(s, v, ENGINE_BAD_RECORD);
-    if (err == 0)
-        *out = s->reader.object.encoded;
-    if (err == 0 && residency_was_cold())
+    if (err != 0)
+        return err;
+    const struct object *o = &s->reader.object;
+
+    *out = o->encoded;
+    if (o->sibling_count == 1) /* a read must not pay for a join */
+        remember_lookup(s, v, pos, object_lifetime_of_sibling(o->first.flags, o->first.expiry_ms));
+    if (residency_was_cold())
         remember_read(s, v, pos, bucket);
-    return err;
+    return 0;
 }
 
 /* --- writing --- */
@@ -247,6 +263,7 @@ int store_put(struct store *s, uint32_t partition, const struct position *pos, s
                                       : engine_buffer_object(v, pos, object);
     if (err != 0)
         return err;
+    tally_note_put(s, v);
     if (v->change_log != NULL)
         change_log_add(v->change_log, pos);
     *lsn = journal_append(s->journal, JOURNAL_PUT, partition, slice_of(pos->b, sizeof pos->b),

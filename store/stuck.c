@@ -4,7 +4,7 @@
 #include "base/err.h"
 
 enum {
-    ENTRY = 64,  /* bytes that an entry takes in a buffer besides its data, at most, */
+    ENTRY = 72,  /* bytes that an entry takes in a buffer besides its data, at most, */
     RECORD = 56, /* ... and in the journal */
     HINT_KEY = 16,
 };

@@ -202,6 +202,8 @@ void engine_collect(struct store *s, struct vnode *v)
         old_rows_discard(&v->live);
         old_rows_discard(&v->frozen);
     }
+    if (w->renewed || w->todo & (VNODE_WIPE | VNODE_REPLACE))
+        tally_forget(v);
     if (w->space != RUNS_SPACE_AMPLE)
         v->wants_backfill = false; /* the next key scan asks again */
     v->wants_split = w->split.is_due && w->err == 0;
@@ -348,7 +350,10 @@ static void flush_live(struct store *s, struct vnode *v)
     s->paced_us = s->now_us + pace_us(s);
     engine_freeze(s, v);
     engine_make_room(v);
-    engine_submit(s, v, VNODE_FLUSH);
+    /* The file would count the buffer's expired keys again until it has dropped them. */
+    bool expires = v->frozen.tally.has_expired && !s->keeps_expired;
+
+    engine_submit(s, v, VNODE_FLUSH | (expires ? VNODE_EXPIRE : 0));
 }
 
 static void ask(struct store *s, uint32_t partition)

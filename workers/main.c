@@ -587,6 +587,7 @@ static void open_clients(struct worker *w)
     w->engine.ended = engine_ended;
     w->engine.reach = engine_reach;
     w->engine.scan = ask_scan;
+    w->engine.count = ask_count;
     w->engine.run = ask_run;
     w->engine.workers = w->workers;
     w->engine.prefetch = prefetch;

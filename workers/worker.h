@@ -37,7 +37,7 @@ struct worker {
     struct node_seg node;      /* the supervisor's: pid and start for INFO */
     struct node_id node_id;
     uint64_t node_started_ms;                 /* wall time */
-    struct worker_seg sibling[LIMIT_WORKERS]; /* other workers' segments, for INFO and DBSIZE */
+    struct worker_seg sibling[LIMIT_WORKERS]; /* other workers' segments, for INFO */
     bool sibling_restarts[LIMIT_WORKERS];     /* it has ended, and its successor is not known yet */
 
     struct store *store;
@@ -212,6 +212,8 @@ uint64_t worker_info_clients(void *arg, uint64_t mine);
 bool worker_info_first_refusal(void *arg, uint32_t kind);
 /* Copy store, link and client numbers to the counters in shared memory. */
 void worker_info_publish(struct worker *w);
+/* Only the counts of keys, so that INFO at another worker includes an acknowledged write. */
+void worker_info_publish_keys(struct worker *w);
 void worker_info_publish_clients(void *arg);
 
 /* worker_cold.c: the read pool, for both kinds of database. Open it before the event loop runs. */

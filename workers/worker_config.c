@@ -135,6 +135,13 @@ void worker_fill_engine_conf(struct worker *w)
         .groups = {.databases = (uint8_t)c->cluster.databases,
                    .db0_linearizable = c->cluster.db0_mode == CONF_DB0_LINEARIZABLE},
     };
+    for (uint32_t i = 0; i <= c->prefix_count; i++) {
+        uint32_t n = i < c->prefix_count ? c->prefix[i].n : c->cluster.n;
+        uint32_t r = i < c->prefix_count ? c->prefix[i].r : c->cluster.r;
+        uint8_t *most = &w->engine.conf.read_quorum_of_n[n];
+
+        *most = (uint8_t)max_u64(*most, min_u64(r, n));
+    }
     /* conf_check() has accepted the names and the letters. */
     sentinel_names_parse(c->cluster.name, c->cluster.sentinel_names, c->cluster.databases,
                          &w->engine.conf.sentinel_names);

@@ -1,4 +1,4 @@
-/* What INFO, DBSIZE and CONFIG GET say, and the copy of the worker's numbers into shared memory.
+/* What INFO and CONFIG GET say, and the copy of the worker's numbers into shared memory.
  * Runs in a worker; reads the segments of its siblings. */
 #include "base/clock.h"
 #include "base/err.h"
@@ -10,6 +10,7 @@
 #include "store/commit/commit_area.h"
 #include "store/group/group_store.h"
 #include "store/lmdb/lmdb_written.h"
+#include "store/tally.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
@@ -241,6 +242,16 @@ static void publish_lost_keys(struct worker *w)
     counter_set(&w->seg.body->counters, CTR_collections_with_lost_pages, lost.count);
 }
 
+void worker_info_publish_keys(struct worker *w)
+{
+    struct store_tally tally = store_tally(w->store);
+    int64_t keys = tally.keys > 0 ? tally.keys : 0, timed = tally.timed > 0 ? tally.timed : 0;
+
+    counter_set(&w->seg.body->counters, CTR_store_live_keys, (uint64_t)keys);
+    counter_set(&w->seg.body->counters, CTR_store_live_timed,
+                (uint64_t)(timed < keys ? timed : keys));
+}
+
 static void publish_store(struct worker *w)
 {
     struct store_stats s;
@@ -248,6 +259,8 @@ static void publish_store(struct worker *w)
 
     store_stats(w->store, &s);
     publish_slow_syncs(w, &s);
+    store_review_tally(w->store, w->engine.wall_ms);
+    worker_info_publish_keys(w);
     counter_set(c, CTR_store_keys, s.keys);
     counter_set(c, CTR_store_vnodes, s.vnodes_open);
     counter_set(c, CTR_store_vnodes_quarantined, s.quarantined_vnodes);

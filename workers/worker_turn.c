@@ -250,6 +250,7 @@ static bool before_sleep(void *arg)
     }
     handoff_host_turn(w);
     pubsub_turn(w->engine.pubsub, w->engine.now_us, w->engine.conf.timeout_ms * UINT64_C(1000));
+    worker_info_publish_keys(w);
     store_kick(w->store); /* the links' hook comes later: nobody hears of a write before this */
     if (store_durable(w->store) != w->durable)
         tell_durable(w);

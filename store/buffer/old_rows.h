@@ -1,7 +1,7 @@
 /* Notes on the stored rows that the entries of a write buffer will replace.
  *
  * A flush subtracts each old row from its Merkle leaf. The loop has read that row for the write. With a note, the flush need not
- * read it from the disk again. A noted row holds one live object without an expiry, so neither expiry nor tombstone collection
+ * read it from the disk again. A noted row holds one live sibling without an expiry, so neither expiry nor tombstone collection
  * changes it. Whatever else changes a vnode's rows must discard the notes. */
 #ifndef CLOCKWISE_STORE_BUFFER_OLD_ROWS_H
 #define CLOCKWISE_STORE_BUFFER_OLD_ROWS_H

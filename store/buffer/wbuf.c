@@ -220,7 +220,7 @@ int wbuf_put(struct wbuf *b, const struct position *pos, struct slice data, uint
     struct wbuf_entry *e;
     uint32_t ref;
 
-    ASSERT(key_at + (uint64_t)key_len <= data.len && data.len < UINT32_MAX);
+    ASSERT(key_at + (uint64_t)key_len <= data.len && data.len < UINT32_MAX && key_at <= UINT16_MAX);
     if (table_grow(b) != 0)
         return -ERR_NOMEM;
     slot = slot_of(b, pos, key);
@@ -247,8 +247,9 @@ int wbuf_put(struct wbuf *b, const struct position *pos, struct slice data, uint
     memmove(e->data, data.data, data.len);
     b->data_bytes += data.len - e->len;
     e->len = (uint32_t)data.len;
-    e->key_at = key_at;
-    e->key_len = key_len & INT32_MAX;
+    e->key_at = (uint16_t)key_at;
+    e->key_len = key_len;
+    b->written = e;
     return 0;
 }
 

@@ -16,9 +16,24 @@ struct wbuf_entry {
     struct position pos;
     uint32_t len;      /* bytes of data */
     uint32_t capacity; /* bytes that data has room for; above WBUF_BIG it is an own allocation */
-    uint32_t key_at;   /* where in data the key is */
-    uint32_t key_len;  /* ... and how long */
+    uint32_t key_len;
+    uint16_t key_at; /* where in data the key is */
+    /* For store/tally.c. The loop changes these three also while the buffer is frozen. */
+    bool is_tallied;
+    uint8_t adds;
+    uint64_t replaced; /* the lifetime of the key in the older buffer or in the file */
     uint8_t *data;
+};
+
+/* What a buffer of objects adds to its vnode's count of keys (store/tally.h). */
+struct wbuf_tally {
+    int32_t keys, timed;
+    uint32_t entries; /* that are tallied */
+    bool has_expired; /* some keys are no longer counted for that reason */
+    /* No key that is added, or subtracted, expires before these times. 0: none expires. */
+    uint64_t first_expiry_ms, first_replaced_ms;
+    uint32_t review_slots, review_cursor; /* review_slots is 0 between reviews */
+    uint64_t reviewed_ms;                 /* when the last one began */
 };
 
 struct wbuf_slot {
@@ -38,6 +53,8 @@ struct wbuf {
     uint64_t data_bytes;      /* of the data of its entries: less, where they have become shorter */
     struct old_row *old_rows; /* see old_rows.h */
     uint32_t old_row_count, old_row_capacity;
+    struct wbuf_entry *written; /* by the last wbuf_put() */
+    struct wbuf_tally tally;
 };
 
 void wbuf_init(struct wbuf *b, struct wbuf_pool *pool);

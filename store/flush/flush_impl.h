@@ -34,6 +34,7 @@ struct flush {
     /* The open transaction. */
     struct vnode_txn txn;
     struct vnode_meta meta_before;
+    struct vnode_hidden hidden; /* with its changes */
     bool applied;
     bool amnesia; /* something is lost: a damaged record was met, say */
     bool renew;   /* a new id is wanted, amnesia or not */
@@ -88,6 +89,7 @@ int flush_sync(struct flush *f);
 /* What a bucket adds to its leaf, and where it is in the indexes by time. */
 struct flush_weight {
     bool exists, is_large;
+    bool is_hidden; /* see struct vnode_hidden */
     uint32_t objects;
     uint64_t sum, live; /* as in struct merkle_leaf */
     struct index_times times;

@@ -52,6 +52,8 @@ static int add_rows(struct flush *f, bool *any_damaged)
     uint64_t rows = 0;
     int err;
 
+    f->hidden.rows = 0;
+    f->hidden.is_known = true;
     for (err = mixed_table_seek(&c, slice_str("")); err == 0; err = mixed_table_next(&c)) {
         if (!weigh_row(f, c.key, c.value, &pos, &w)) {
             if (c.in_runs || c.key.len != sizeof pos.b)
@@ -62,6 +64,7 @@ static int add_rows(struct flush *f, bool *any_damaged)
         if (rows > 0 && position_compare(&last, &pos) >= 0)
             return -ERR_CORRUPT;
         last = pos;
+        f->hidden.rows += w.is_hidden;
         if (rows++ % GIVE_WAY_ROWS == 0)
             flush_yield(f);
         if (f->rebuilt != NULL) {

@@ -5,6 +5,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "core/object/object_lifetime.h"
 #include "store/buffer/old_rows.h"
 #include "store/row/index_row.h"
 #include "store/row/merkle_leaf.h"
@@ -26,6 +27,8 @@ int flush_weigh_bucket(struct flush *f, const struct position *pos, struct slice
             w->sum += merkle_leaf_mix(pos, object_digest(&f->reader.object));
     }
     index_times_end(&w->times);
+    w->is_hidden = rc == 0 && w->objects == 1 && f->reader.object.sibling_count > 1 &&
+                   w->times.alive && object_lifetime(&f->reader.object) == LIFETIME_NONE;
     if (f->conf->leaves && w->times.alive)
         w->live = merkle_leaf_live_row(pos, f->v->q_bits, f->v->work.meta.leaf_bits);
     if (rc != 0)
@@ -119,6 +122,9 @@ static int write_bucket(struct flush *f, const struct position *pos, const struc
         err = flush_move_times(f, pos, &old->times, &new.times);
     if (err != 0)
         return err;
+    if (new.is_hidden != old->is_hidden &&
+        (f->hidden.is_known || position_compare(pos, &f->v->work.backfill.next) < 0))
+        f->hidden.rows += new.is_hidden ? 1 : UINT64_MAX;
     flush_split_note_row(f, pos, old, &new);
     return flush_add_to_leaf(f, pos,
                              (struct merkle_leaf){new.sum - old->sum, new.live - old->live});

@@ -1,7 +1,7 @@
 /* Writes the summaries of large rows. Part of a flush (flush_impl.h).
  *
  * The backfill is one pass over a file of an older release, or one that has been repaired. It writes the summaries and the counts
- * of live rows, and no row of the data. */
+ * of live and hidden rows, and no row of the data. */
 #include "store/flush/flush_impl.h"
 
 #include "base/err.h"
@@ -68,6 +68,7 @@ static int backfill_row(struct flush *f, struct backfill *b, struct merkle_leaf 
         return 0;
     if (err != 0 || !w.exists || !bucket_fits(&f->reader, &b->at.next))
         return -ERR_FORMAT;
+    f->hidden.rows += w.is_hidden && !f->hidden.is_known;
     sum->hash += w.sum;
     sum->live += w.live;
     b->summaries += w.is_large;
@@ -101,12 +102,16 @@ int flush_backfill(struct flush *f)
         return 0;
     int err = flush_begin(f);
 
+    /* A repair that has failed may have restarted the pass. */
+    if (!f->hidden.is_known && position_compare(&b.at.next, &(struct position){{0}}) == 0)
+        f->hidden.rows = 0;
     residency_read_ahead(LIMIT_COLD_MISSES);
     if (err == 0)
         err = end_move(&b, mixed_table_seek(&b.rows, flush_position(&b.at.next)));
     while (err == 0 && !b.at.done && b.bytes < JOB_BYTES)
         err = backfill_leaf(f, &b);
     residency_end_read_ahead();
+    f->hidden.is_known |= b.at.done;
     err = flush_commit(f, err);
     if (err != 0)
         return err;

@@ -63,6 +63,7 @@ int flush_begin(struct flush *f)
 
     flush_yield(f);
     f->meta_before = f->v->work.meta;
+    f->hidden = f->v->work.hidden;
     if (f->v->work.protocol >= PROTOCOL_SUMMARIES)
         f->v->work.meta.format |= VNODE_FORMAT_SUMMARIES;
     f->change_count = f->timed = 0;
@@ -148,6 +149,21 @@ static int write_meta(struct flush *f, uint64_t index_rows)
     return memcmp(&f->meta_before, meta, sizeof *meta) != 0 ? vnode_put_meta(f->v, meta) : 0;
 }
 
+/* A file without live rows needs no number. Once it has one, every change must update it. */
+static int write_hidden(struct flush *f, uint64_t live_rows)
+{
+    const struct vnode_work *w = &f->v->work;
+    struct vnode_hidden *hidden = &f->hidden;
+
+    if (live_rows == 0)
+        *hidden = (struct vnode_hidden){.is_known = true, .is_saved = hidden->is_saved};
+    if (hidden->is_saved ? hidden->rows == w->hidden.rows
+                         : !hidden->is_known || live_rows == 0 || w->protocol < PROTOCOL_KEY_COUNTS)
+        return 0;
+    hidden->is_saved = true;
+    return vnode_put_hidden(f->v, hidden->rows);
+}
+
 static int commit_applied(struct flush *f)
 {
     struct vnode_work *w = &f->v->work;
@@ -159,6 +175,7 @@ static int commit_applied(struct flush *f)
     f->to_convert = flush_tables_to_convert(f);
     int err = write_meta(f, tombs + timed);
 
+    err = err != 0 ? err : write_hidden(f, rows - tombs);
     if (err != 0 || (err = vnode_txn_commit(&f->txn, f->early)) != 0)
         return err;
     /* LMDB skips a commit without changes, and its sync. */
@@ -166,6 +183,7 @@ static int commit_applied(struct flush *f)
         w->synced_commits = commits + 1;
     w->reclaimed = false;
     w->keys = rows - tombs;
+    w->hidden = f->hidden;
     w->tombs = tombs;
     w->timed = timed;
     w->file_bytes = lmdb_env_bytes(f->v->env);

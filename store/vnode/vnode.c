@@ -22,6 +22,7 @@
 #include <unistd.h>
 
 static const struct slice meta_key = {(const uint8_t *)"vnode", 5};
+static const struct slice hidden_key = {(const uint8_t *)"hidden", 6};
 
 static uint64_t meta_check(const struct vnode_meta *meta)
 {
@@ -37,6 +38,25 @@ int vnode_put_meta_in(struct lmdb_env *env, struct vnode_meta *meta)
 int vnode_put_meta(struct vnode *v, struct vnode_meta *meta)
 {
     return vnode_put_meta_in(v->env, meta);
+}
+
+int vnode_put_hidden(struct vnode *v, uint64_t rows)
+{
+    uint64_t row[] = {rows, hash64(&rows, sizeof rows)};
+
+    return lmdb_write_put(v->env, LMDB_META, hidden_key, slice_of(row, sizeof row));
+}
+
+/* Without a sound row, a backfill counts them. */
+static struct vnode_hidden load_hidden(struct vnode *v)
+{
+    struct slice row;
+
+    if (lmdb_reader_get(v->env, LMDB_META, hidden_key, &row) != 0 ||
+        row.len != 2 * sizeof(uint64_t) ||
+        load_le64(row.data + sizeof(uint64_t)) != hash64(row.data, sizeof(uint64_t)))
+        return (struct vnode_hidden){.is_known = v->work.keys == 0};
+    return (struct vnode_hidden){.rows = load_le64(row.data), .is_known = true, .is_saved = true};
 }
 
 int vnode_check_format(struct lmdb_env *env, const struct vnode_meta *meta)
@@ -168,6 +188,8 @@ void vnode_publish_numbers(struct vnode *v)
 
     publish_live_spans(v);
     v->keys = w->keys;
+    v->hidden_rows = w->hidden.rows;
+    v->knows_hidden_rows = w->hidden.is_known;
     v->tombs = w->tombs;
     v->timed = w->timed;
     v->next_expiry = w->next_expiry;
@@ -189,6 +211,7 @@ static void load_numbers(struct vnode *v)
     w->tombs = mixed_table_count(mixed_table_of(v->env, LMDB_TOMBS));
     w->timed = mixed_table_count(mixed_table_of(v->env, LMDB_EXPIRY));
     w->keys = mixed_table_count(mixed_table_of(v->env, LMDB_DATA)) - w->tombs;
+    w->hidden = load_hidden(v);
     w->synced_commits = lmdb_env_commits(v->env);
     lmdb_reader_reset(v->env);
     vnode_measure(v, v->env);
@@ -229,6 +252,7 @@ int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
     free(w->leaves);
     w->leaves = leaves;
     w->backfill = (struct vnode_backfill){0};
+    w->hidden = (struct vnode_hidden){.is_known = true};
     w->keys = w->tombs = w->timed = w->next_expiry = w->next_tomb = 0;
     w->file_bytes = lmdb_env_bytes(v->env);
     w->free_bytes = w->hole_bytes = w->object_bytes = 0;

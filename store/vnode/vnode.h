@@ -21,6 +21,9 @@
  * The format is 1, or 2 once the file has sorted runs. Releases before PROTOCOL_SORTED_RUNS refuse format 2.
  * 4 is added once the file may have summaries and counts of live rows. Releases before PROTOCOL_SUMMARIES refuse that.
  *
+ * Row "hidden", 16 bytes: the number of struct vnode_hidden, and its hash64. It is written from PROTOCOL_KEY_COUNTS on, because older
+ * releases would not update it.
+ *
  * A new id is taken when: the folder is made; the folder is missing though it was expected (by the .id file
  * or by commits.h); the
  * environment cannot be read (then it goes to quarantine); data.mdb is not the file that was made
@@ -126,6 +129,13 @@ struct vnode_work {
         struct position next;
         bool done;
     } backfill;
+    /* The rows that have a live sibling, although their key does not exist: a newer sibling was deleted or has expired, or concurrent
+     * removals have emptied a collection. `keys` includes them. */
+    struct vnode_hidden {
+        uint64_t rows; /* until it is known, only those before backfill.next */
+        bool is_known;
+        bool is_saved; /* the file has the number */
+    } hidden;
     /* See flush_split.c. */
     struct vnode_split {
         bool is_due;                /* another VNODE_SPLIT should follow */
@@ -182,6 +192,8 @@ struct vnode {
     bool wants_backfill, wants_split;
     uint64_t root; /* sum of leaves */
     uint64_t keys, tombs, timed, file_bytes, next_expiry, next_tomb;
+    uint64_t hidden_rows; /* see struct vnode_hidden */
+    bool knows_hidden_rows, seeks_hidden_rows;
     uint64_t free_bytes;                      /* of file_bytes, in pages that hold nothing */
     uint64_t hole_bytes;                      /* of free_bytes, which take no disk space */
     uint64_t punched_us, punched_slack_bytes; /* as of the last job that was to punch holes */
@@ -274,6 +286,9 @@ int vnode_set_aside(const char *data_dir, uint32_t partition, struct lmdb_ruin *
 /* Seal and write the meta row inside the present write transaction. */
 int vnode_put_meta(struct vnode *v, struct vnode_meta *meta);
 int vnode_put_meta_in(struct lmdb_env *env, struct vnode_meta *meta);
+
+/* Write the row "hidden" inside the present write transaction. */
+int vnode_put_hidden(struct vnode *v, uint64_t rows);
 
 /* Write the .id file for the present v->work.meta. Called after the commit that changed the id. */
 int vnode_write_id(const char *data_dir, const struct vnode *v, uint32_t worker);

@@ -73,7 +73,7 @@ def full(args: Namespace, report: list[dict[str, Any]]) -> None:
                 show(report, f"backup, database {database}", rate, BACKUP_FLOOR, BACKUP_AIM, cost)
             with cluster(database) as target:
                 rate, cost = run_tool(target, "restore", directory, args.keys)
-                # DBSIZE only estimates a large database 0, so a second backup counts the keys.
+                # A second backup reads every key, which DBSIZE does not.
                 text = command(TOOL, "-p", port(target), "backup", os.path.join(directory, "again"))[1]
                 if f"database {database}: {args.keys:,} keys" not in text:
                     raise SystemExit(f"bench: not all {args.keys} keys were restored: {text}")

@@ -52,8 +52,10 @@ struct engine_conf {
     uint32_t tracked_keys;   /* of all workers of the node; 0: LIMIT_TRACKING_KEYS */
     uint32_t timeout_ms;     /* of a request that names none; for messages only */
     uint8_t read_quorum;     /* replicas that a read waits for, at most; 0 means 1 */
-    uint8_t fewest_replicas; /* the smallest N of any prefix */
-    uint8_t write_quorum;    /* replicas that an ordinary write waits for */
+    uint8_t read_quorum_of_n[LIMIT_REPLICAS +
+                             1]; /* the same among the prefixes with each N; 0: there is none */
+    uint8_t fewest_replicas;     /* the smallest N of any prefix */
+    uint8_t write_quorum;        /* replicas that an ordinary write waits for */
     uint8_t
         synced_copies; /* of a write's acknowledgements, at most so many are sure to be synced */
     bool advertise_replicas;      /* CLUSTER tells replicas, and they serve reads */
@@ -269,6 +271,10 @@ struct engine {
      * -ERR_NOTFOUND: there is no replica-th replica; -ERR_UNAVAILABLE: it cannot be reached, ask the
      * next one; -ERR_BUSY. As a status of the answer, all but 0 mean: ask the next one. */
     int (*scan)(void *arg, uint64_t token, const struct engine_scan *scan);
+
+    /* Ask a member's worker for the numbers of keys in its in-sync replicas. The answer comes later, and its `object` is as for SCAN
+     * with `counts` (core/proto/msg.def). -ERR_UNAVAILABLE: the worker cannot be reached, or its release is too old; -ERR_BUSY. May be NULL. */
+    int (*count)(void *arg, uint64_t token, uint16_t member, uint16_t worker);
 
     /* Have another worker of this node do something among its connections (clients_run()); its text
      * comes later as object. -ERR_UNAVAILABLE: it does not run; -ERR_BUSY. */

@@ -1,4 +1,4 @@
-/* What INFO, MEMORY and DBSIZE report about this node. The engine fills it. */
+/* What INFO and MEMORY report about this node. The engine fills it. */
 #ifndef CLOCKWISE_WORKERS_INFO_H
 #define CLOCKWISE_WORKERS_INFO_H
 

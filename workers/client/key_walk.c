@@ -4,8 +4,11 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "workers/client/key_count.h"
 #include "workers/client/key_merge.h"
 #include "workers/client/route.h"
+
+#include <stdlib.h>
 
 #define LANES        4
 #define STEP_ROWS    32u             /* of a walk that does something for each key */
@@ -18,8 +21,9 @@
 /* Requests of a lane, as numbers of parts. */
 enum {
     PART_DELETE,
-    PART_ASK,                             /* and which replica */
-    PART_READ = PART_ASK + LIMIT_REPLICAS /* and which of lane->reads */
+    PART_ASK,                              /* and which replica */
+    PART_READ = PART_ASK + LIMIT_REPLICAS, /* and which of lane->reads */
+    PART_COUNT = PART_READ + READS         /* and the target of key_count_next() */
 };
 
 enum phase {
@@ -33,10 +37,12 @@ struct lane {
     struct position at;
     uint32_t partition;
     enum phase phase;
-    bool open;      /* there is something left from `at` on */
-    bool late;      /* somebody has not answered in time */
-    uint32_t asked; /* a bit for each replica */
-    uint32_t waits; /* requests not yet answered */
+    bool open;                          /* there is something left from `at` on */
+    bool late;                          /* somebody has not answered in time */
+    uint32_t asked;                     /* a bit for each replica */
+    uint32_t failed;                    /* likewise */
+    uint16_t primaries[LIMIT_REPLICAS]; /* the members that these bits stand for */
+    uint32_t waits;                     /* requests not yet answered */
     uint32_t read;
     struct slice reads[READS]; /* keys that are being read; they lie in `told` */
     struct key_merge told;
@@ -46,9 +52,11 @@ struct key_walk {
     struct key_walk_setup setup;
     struct walkers *walkers; /* of its kind */
     struct lane lane[LANES];
-    struct lane *current;  /* whose key is being passed on */
-    struct position to;    /* last position wanted */
-    uint32_t next, claims; /* the next partition to open, and how many may still be opened */
+    struct lane *current;    /* whose key is being passed on */
+    struct key_count *count; /* NULL unless setup.counts */
+    bool counting;           /* no partition is scanned before the counts are complete */
+    struct position to;      /* last position wanted */
+    uint32_t next, claims;   /* the next partition to open, and how many may still be opened */
     uint32_t steps;
     bool mine_only, stopped;
     bool driven, again; /* drive() runs; something has been answered meanwhile */
@@ -91,15 +99,20 @@ static bool is_mine(const struct pending *p, const struct key_walk *walk, uint32
 }
 
 /* The next partition that is wanted becomes the lane's; false if there is none. */
-static bool claim(const struct pending *p, struct key_walk *walk, struct lane *lane)
+static bool claim(struct pending *p, struct key_walk *walk, struct lane *lane)
 {
     while (walk->claims > 0) {
         uint32_t partition = walk->next;
+        uint64_t keys;
 
         walk->claims--;
         walk->next = (partition + 1) & ((1u << walk->q_bits) - 1);
         if (!is_mine(p, walk, partition))
             continue;
+        if (walk->count != NULL && key_count_get(walk->count, partition, &keys)) {
+            p->sum += (int64_t)keys;
+            continue;
+        }
         lane->partition = partition;
         lane->open = true;
         lane->at = at_cursor(partition_cursor(walk, partition));
@@ -217,15 +230,45 @@ static int ask(struct pending *p, struct key_walk *walk, struct lane *lane, uint
     return rc;
 }
 
-/* Ask as many replicas as a read does, or as many as there are: with fewer it goes on as long as there is one.
- * True when all have answered. */
+/* The ring may change between two answers, and they must not come from one member, or from two preference lists. */
+static bool has_same_primaries(const struct engine *e, const struct lane *lane)
+{
+    return e->index == NULL ||
+           memcmp(lane->primaries, e->index->walk[lane->partition].member,
+                  e->index->walk[lane->partition].primaries * sizeof lane->primaries[0]) == 0;
+}
+
+static void begin_asking(const struct engine *e, struct lane *lane)
+{
+    key_merge_begin(&lane->told);
+    lane->asked = lane->failed = 0;
+    lane->late = false;
+    lane->phase = ASKING;
+    if (e->index != NULL)
+        memcpy(lane->primaries, e->index->walk[lane->partition].member, sizeof lane->primaries);
+}
+
+static void fail_without_quorum(struct pending *p, const struct lane *lane)
+{
+    if (!p->failed)
+        p->error = (struct coord_reply){.status = lane->late ? -ERR_TIMEOUT : KEY_WALK_NO_QUORUM,
+                                        .flags = lane->partition,
+                                        .got = (uint8_t)__builtin_popcount(lane->told.heard)};
+    p->failed = true;
+}
+
+/* Ask a read quorum of primaries, and another one for each that fails. True when that quorum has answered. */
 static bool gather(struct pending *p, struct key_walk *walk, struct lane *lane)
 {
-    uint32_t wanted = engine_of(p)->conf.read_quorum;
+    const struct engine *e = engine_of(p);
 
-    while (lane->waits + (uint32_t)__builtin_popcount(lane->told.heard) <
-           (wanted > 0 ? wanted : 1)) {
-        uint8_t replica = next_replica(engine_of(p), lane);
+    if (!has_same_primaries(e, lane)) {
+        if (lane->waits > 0)
+            return false;
+        begin_asking(e, lane);
+    }
+    while (!key_count_is_quorum(e, lane->partition, lane->asked & ~lane->failed)) {
+        uint8_t replica = next_replica(e, lane);
         int rc = ask(p, walk, lane, replica);
 
         if (rc == -ERR_BUSY) /* an answer that is still to come tries again */
@@ -233,10 +276,13 @@ static bool gather(struct pending *p, struct key_walk *walk, struct lane *lane)
         if (rc != 0 && rc != -ERR_UNAVAILABLE)
             break;
         lane->asked |= 1u << replica;
+        lane->failed |= rc != 0 ? 1u << replica : 0;
     }
-    if (lane->waits == 0 && lane->told.heard == 0)
-        fail(p, lane->late ? -ERR_TIMEOUT : -ERR_UNAVAILABLE);
-    return lane->waits == 0;
+    if (lane->waits > 0)
+        return false;
+    if (!key_count_is_quorum(e, lane->partition, lane->told.heard))
+        fail_without_quorum(p, lane);
+    return !p->failed;
 }
 
 /* Go on from this key once more, when answers have made room. */
@@ -291,7 +337,7 @@ static void read_key(struct pending *p, struct key_walk *walk, struct lane *lane
     if (rc == -ERR_BUSY)
         hold(lane, key);
     else
-        pass_on(p, walk, lane, key);
+        fail(p, rc);
 }
 
 static void has_been_read(struct pending *p, struct key_walk *walk, struct lane *lane,
@@ -302,8 +348,11 @@ static void has_been_read(struct pending *p, struct key_walk *walk, struct lane 
 
     bool found = call_winner(p, answer, &winner, &status);
 
-    /* Where no quorum can be had the key is told: somebody has it. */
-    if (status != 0 || (found && (walk->setup.type == 0 || winner.type == walk->setup.type)))
+    if (answer->status != 0)
+        call_part_failed(p, answer);
+    else if (status != 0)
+        fail(p, status);
+    else if (found && (walk->setup.type == 0 || winner.type == walk->setup.type))
         pass_on(p, walk, lane, key);
 }
 
@@ -352,12 +401,38 @@ static void go_on(struct pending *p, struct key_walk *walk, struct lane *lane)
         } else {
             if (enough(p, walk) || !(lane->open || claim(p, walk, lane)))
                 return;
-            key_merge_begin(&lane->told);
-            lane->asked = 0;
-            lane->late = false;
-            lane->phase = ASKING;
+            begin_asking(engine_of(p), lane);
         }
     }
+}
+
+/* Ask the workers for their counts, with as many requests in flight as the lanes may have. A worker that cannot be asked leaves
+ * its partitions to the others, or to the scan. */
+static void ask_for_counts(struct pending *p, struct key_walk *walk)
+{
+    struct engine *e = engine_of(p);
+    struct lane *lane = &walk->lane[0];
+    uint32_t target;
+
+    while (lane->waits < LANES * LIMIT_REPLICAS && key_count_next(walk->count, e, &target)) {
+        int rc = -ERR_BUSY;
+
+        if (pending_room(&p->conn->clients->pending)) {
+            uint64_t token = begin(p, walk, lane, PART_COUNT + target);
+
+            rc = e->count(e->arg, token, (uint16_t)(target / LIMIT_WORKERS),
+                          (uint16_t)(target % LIMIT_WORKERS));
+            if (rc != 0)
+                take_back(p, lane, token);
+        }
+        if (rc == -ERR_BUSY && lane->waits > 0)
+            return;
+        key_count_note_asked(walk->count, target);
+    }
+    if (lane->waits > 0)
+        return;
+    walk->counting = key_count_end_round(walk->count, e);
+    walk->again = true;
 }
 
 /* Whatever may go on goes on. Answers may come while it does. */
@@ -371,7 +446,9 @@ static void drive(struct pending *p)
     walk->driven = true;
     while (walk->again) {
         walk->again = false;
-        for (int i = 0; i < walk->setup.lanes; i++)
+        if (walk->counting && !p->failed)
+            ask_for_counts(p, walk);
+        for (int i = 0; i < walk->setup.lanes && !walk->counting; i++)
             go_on(p, walk, &walk->lane[i]);
     }
     walk->driven = false;
@@ -390,6 +467,8 @@ static void walk_answer(struct pending *p, uint32_t part, const struct coord_rep
     lane->waits--;
     if (what == PART_DELETE) {
         call_part_failed(p, answer);
+    } else if (what >= PART_COUNT) {
+        key_count_add(walk->count, engine_of(p), what - PART_COUNT, answer);
     } else if (what >= PART_READ) {
         has_been_read(p, walk, lane, lane->reads[what - PART_READ], answer);
     } else if (answer->status == 0) { /* else another replica is asked instead */
@@ -397,8 +476,9 @@ static void walk_answer(struct pending *p, uint32_t part, const struct coord_rep
             fail(p, -ERR_NOMEM);
         if (answer->flags > lane->told.rows)
             lane->told.rows = answer->flags;
-    } else if (answer->status == -ERR_TIMEOUT) {
-        lane->late = true;
+    } else {
+        lane->failed |= 1u << (what - PART_ASK);
+        lane->late |= answer->status == -ERR_TIMEOUT;
     }
     drive(p);
     p->waiting--;
@@ -430,13 +510,27 @@ static void drop(struct pending *p)
     struct key_walk *walk = walk_of(p);
 
     walk->walkers->lanes -= walk->setup.lanes;
+    free(walk->count);
     for (int i = 0; i < LANES; i++)
         key_merge_free(&walk->lane[i].told);
 }
 
 /* --- the beginning --- */
 
-static void place(struct key_walk *walk, const struct pending *p)
+/* Without memory, all partitions are scanned. */
+static void begin_counting(struct key_walk *walk, const struct pending *p)
+{
+    const struct engine *e = engine_of(p);
+
+    if (walk->setup.counts && e->count != NULL && e->index != NULL)
+        walk->count = key_count_new(e->index->partitions);
+    walk->counting = walk->count != NULL;
+    for (uint32_t i = 0; walk->counting && i < e->index->partitions; i++)
+        if (is_mine(p, walk, i))
+            key_count_want(walk->count, i);
+}
+
+static void place(struct key_walk *walk, struct pending *p)
 {
     const struct engine *e = engine_of(p);
     const struct key_walk_setup *s = &walk->setup;
@@ -461,7 +555,7 @@ static void place(struct key_walk *walk, const struct pending *p)
     else
         walk->claims++; /* the part of the first one that lies before the beginning */
     uint32_t first = walk->next;
-    if (claim(p, walk, lane) && lane->partition == first)
+    if (!walk->counting && claim(p, walk, lane) && lane->partition == first)
         lane->at = at_cursor(cursor);
 }
 
@@ -517,6 +611,7 @@ enum call_result key_walk_begin(struct call *call, const struct key_walk_setup *
         setup->mine || (call->conn->port == CLIENTS_WORKER && call->conn->database == 0);
     if (walk->mine_only)
         listing_update(c);
+    begin_counting(walk, p);
     place(walk, p);
     drive(p);
     if (call->conn->in_flight > 0)

@@ -1,6 +1,6 @@
 /* Walks over the keys of the cluster, for SCAN, KEYS and their relatives. A walk asks as many replicas of
  * each partition as a read waits for, the first that can be reached, a bounded number of records at a time,
- * and another one when one fails; with fewer it goes on as long as there is one. Keys that only some of them
+ * and another one when one fails. Only in-sync primaries answer, and with too few of them the walk fails. Keys that only some of them
  * tell are read, a few at a time, so that a walk tells what R primaries know: with R+W>N whatever W of them
  * had acknowledged before it began. It is a pending reply: the state lives in it and ends with it.
  *
@@ -15,9 +15,13 @@
 #ifndef CLOCKWISE_WORKERS_KEY_WALK_H
 #define CLOCKWISE_WORKERS_KEY_WALK_H
 
+#include "base/err.h"
 #include "workers/client/call.h"
 
 #define KEY_WALK_CURSOR_BITS 46
+
+/* As the status of pending.error. `flags` is then the partition, and `got` the number of its primaries that have answered. */
+#define KEY_WALK_NO_QUORUM (-ERR_NOTFOUND)
 
 struct key_walk;
 
@@ -28,14 +32,16 @@ struct key_walk_setup {
     key_walk_fn *each;
     pending_finish_fn *finish;
     bool write;
-    uint8_t lanes;        /* partitions walked at once; 1: in the order of the ring */
-    bool round;           /* from a random place once around */
-    bool resumable;       /* may end early: `rows` records, or many steps without; has a cursor */
-    uint64_t cursor;      /* where to begin */
-    uint32_t rows;        /* resumable: look at so many records, roughly */
-    int32_t slot;         /* this one alone; -1: all */
-    bool mine;            /* only slots that the map gives this worker; at a worker port anyway */
-    bool counts;          /* the client adds up the workers, so older maps do not apply */
+    uint8_t lanes;   /* partitions walked at once; 1: in the order of the ring */
+    bool round;      /* from a random place once around */
+    bool resumable;  /* may end early: `rows` records, or many steps without; has a cursor */
+    uint64_t cursor; /* where to begin */
+    uint32_t rows;   /* resumable: look at so many records, roughly */
+    int32_t slot;    /* this one alone; -1: all */
+    bool mine;       /* only slots that the map gives this worker; at a worker port anyway */
+    /* DBSIZE. It adds the replicas' own counts to pending.sum (key_count.h), and calls `each` only in the other partitions. The client
+     * adds up the workers, so older maps do not apply. */
+    bool counts;
     struct slice pattern; /* keys that match alone; empty: all. Copied */
     uint8_t type;         /* as in struct engine_scan */
     uint64_t most;        /* for the caller */

@@ -111,9 +111,11 @@ enum call_result cmd_memory_stats(struct call *call)
     pair(out, "clients.slaves", 0);
     pair(out, "clients.normal", info.counters[CTR_client_buffer_bytes]);
     pair(out, "aof.buffer", info.counters[CTR_store_buffer_bytes]);
-    pair(out, "keys.count", info.counters[CTR_store_keys]);
+    pair(out, "keys.count", info.counters[CTR_store_live_keys]);
     pair(out, "keys.bytes-per-key",
-         info.counters[CTR_store_keys] > 0 ? info.memory_bytes / info.counters[CTR_store_keys] : 0);
+         info.counters[CTR_store_live_keys] > 0
+             ? info.memory_bytes / info.counters[CTR_store_live_keys]
+             : 0);
     pair(out, "dataset.bytes", info.counters[CTR_store_buffer_bytes]);
     return CALL_DONE;
 }

@@ -17,7 +17,6 @@
 #define SCAN_MOST_ROWS  1000000
 #define KEYS_MOST       1000000u
 #define KEYS_MOST_BYTES (LIMIT_CLIENT_OUTPUT / 4)
-#define DBSIZE_COUNTED  100000u /* with more records on this node they are not counted one by one */
 
 static bool keep_key(struct pending *p, struct key_walk *walk, struct slice key)
 {
@@ -45,6 +44,12 @@ static bool ended_badly(struct pending *p, struct resp_out *out)
     }
     if (p->too_large)
         conn_refuse_reply(p->conn, out);
+    else if (p->failed && p->error.status == KEY_WALK_NO_QUORUM)
+        call_fail(p, out,
+                  "NOQUORUM too few in-sync primaries of partition %u answered (got %u): run "
+                  "clockwise cluster status%s",
+                  p->error.flags, p->error.got,
+                  p->write ? "; some keys may have been deleted" : "");
     else if (p->failed)
         call_status(p, &p->error, out);
     return p->failed;
@@ -262,17 +267,6 @@ enum call_result cmd_cluster_getkeysinslot(struct call *call)
 
 /* --- DBSIZE --- */
 
-/* From the replicas that this node has whole. */
-static uint64_t estimate(const struct call *call, const struct worker_info *info)
-{
-    const struct engine *e = call->engine;
-    uint32_t wanted = 0;
-
-    for (uint32_t p = 0; p < e->index->partitions; p++)
-        wanted += !counts_own(call) || route_is_here(e, p);
-    return info->counters[CTR_store_whole_keys] * wanted / info->counters[CTR_store_whole];
-}
-
 static void finish_dbsize(struct pending *p, struct resp_out *out)
 {
     if (p->failed || listing_confirm_count(p->conn))
@@ -289,20 +283,10 @@ enum call_result cmd_dbsize(struct call *call)
                                    .lanes = 4,
                                    .slot = -1,
                                    .mine = counts_own(call)};
-    struct worker_info info;
 
     if (database_is_linearizable(call->conn))
         return database_count_own(call);
-    if (call_refused_by_datacenter(call))
-        return CALL_DONE;
-    cmd_get_info(call, &info);
-    if (info.counters[CTR_store_keys] <= DBSIZE_COUNTED || info.counters[CTR_store_whole] == 0 ||
-        call->engine->index == NULL)
-        return key_walk_begin(call, &setup);
-    if (!listing_confirm_count(call->conn))
-        return call_error(call, LISTING_OLD_MAP);
-    resp_integer(call_out(call), (int64_t)estimate(call, &info));
-    return CALL_DONE;
+    return key_walk_begin(call, &setup);
 }
 
 /* --- FLUSHALL --- */

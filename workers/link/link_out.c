@@ -505,6 +505,8 @@ static uint8_t known_since(const struct msg *m)
 {
     if (m->kind == MSG_KILL || m->kind == MSG_KILLED)
         return PROTOCOL_SCRIPT_KILL;
+    if (m->kind == MSG_SCAN && m->u.SCAN.counts != 0)
+        return PROTOCOL_KEY_COUNTS;
     if (m->kind == MSG_CATALOG)
         return PROTOCOL_CATALOG;
     if (m->kind == MSG_CATALOG_VOTE)

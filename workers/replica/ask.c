@@ -6,9 +6,12 @@
 #include "base/err.h"
 #include "base/glob.h"
 #include "base/number.h"
+#include "base/varint.h"
 #include "core/object/object_summary.h"
+#include "core/protocol.h"
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
+#include "store/tally.h"
 #include "workers/replica/backup_page.h"
 #include "workers/replica/coord_host.h"
 #include "workers/replica/show.h"
@@ -37,7 +40,8 @@ struct ask {
     uint8_t fetches;
     struct node_id
         peer; /* the foreign requester, or the replica of a scan; all zero once its link has broken */
-    bool shows; /* it is no scan, but asks what this worker holds of the key in scan.pattern */
+    bool shows;  /* it is no scan, but asks what this worker holds of the key in scan.pattern */
+    bool counts; /* it asks for counts of keys. `pattern` has those before scan.partition. */
     struct engine_scan scan;
     struct buf pattern; /* behind scan.pattern */
     uint32_t next_own;  /* index plus 1, or 0 */
@@ -98,7 +102,7 @@ static struct ask *take(struct ask_table *t, uint32_t most, uint64_t token, uint
     a->own = a->fetching = a->refused = a->foreign = false;
     a->fetches = 0;
     a->id = ++t->numbers * ASK_MAX + (uint64_t)(a - t->asks);
-    a->shows = false;
+    a->shows = a->counts = false;
     a->scan = (struct engine_scan){0};
     a->token = token;
     a->member = member;
@@ -225,25 +229,18 @@ static int send_scan(struct worker *w, struct ask *a)
                                .rows = s->rows,
                                .pattern = s->pattern,
                                .type = s->type,
-                               .objects = s->objects}};
+                               .objects = s->objects,
+                               .counts = a->counts}};
     int rc = link_set_send(w->links, a->member, a->worker, &m);
 
     a->refused = rc != 0;
     return rc == -ERR_LIMIT ? -ERR_UNAVAILABLE : rc;
 }
 
-int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
+static int ask_worker(struct worker *w, uint64_t token, uint16_t member, uint16_t worker,
+                      const struct engine_scan *s, bool counts)
 {
-    struct worker *w = arg;
     struct ask_table *t = w->asks;
-
-    if (w->engine.index == NULL)
-        return -ERR_NOTFOUND;
-    const struct ring_walk *walk = &w->ring_index.walk[s->partition];
-    if (s->replica >= walk->primaries)
-        return -ERR_NOTFOUND;
-    uint16_t member = s->objects ? s->member : walk->member[s->replica];
-    uint16_t worker = ring_worker_of(s->partition, w->view.members[member].workers);
     bool own = member == w->view.self && worker == w->index;
     uint8_t state = w->view.members[member].state;
 
@@ -254,6 +251,7 @@ int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
     struct ask *a = take(t, ASK_MAX, token, member, worker);
     if (a == NULL)
         return -ERR_BUSY;
+    a->counts = counts;
     if (own)
         return queue_own(t, a, s);
     a->peer = w->view.members[member].id;
@@ -262,6 +260,30 @@ int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
     if (rc == 0 && (rc = send_scan(w, a)) != 0)
         give(t, a);
     return rc;
+}
+
+int ask_scan(void *arg, uint64_t token, const struct engine_scan *s)
+{
+    struct worker *w = arg;
+
+    if (w->engine.index == NULL)
+        return -ERR_NOTFOUND;
+    const struct ring_walk *walk = &w->ring_index.walk[s->partition];
+    if (s->replica >= walk->primaries)
+        return -ERR_NOTFOUND;
+    uint16_t member = s->objects ? s->member : walk->member[s->replica];
+
+    return ask_worker(w, token, member,
+                      ring_worker_of(s->partition, w->view.members[member].workers), s, false);
+}
+
+int ask_count(void *arg, uint64_t token, uint16_t member, uint16_t worker)
+{
+    struct worker *w = arg;
+
+    if (member != w->view.self && w->view.members[member].protocol < PROTOCOL_KEY_COUNTS)
+        return -ERR_UNAVAILABLE;
+    return ask_worker(w, token, member, worker, &(struct engine_scan){0}, true);
 }
 
 int ask_run(void *arg, uint64_t token, uint16_t worker, struct slice words)
@@ -417,6 +439,15 @@ static void forget_answer(struct ask_table *t)
     buf_shrink(&t->keys, ASK_LARGE);
 }
 
+/* A former primary keeps its replica for a while, but gets no more writes. Only a requester with an old ring would ask it. */
+static bool is_in_sync_primary(const struct worker *w, uint32_t partition)
+{
+    return coord_host_whole(w, partition) &&
+           (w->view.phase[partition] < RING_CLOSED
+                ? ring_keeps(&w->ring_index, partition, w->view.self)
+                : ring_walk_primary(&w->ring_index.walk[partition], w->view.self) >= 0);
+}
+
 struct look {
     struct ask_table *t;
     const struct position *to;
@@ -483,7 +514,7 @@ static int look_into(struct ask_table *t, const struct engine_scan *s, struct po
         return backup_page_read(t->w, s, &t->keys);
     if (ring_worker_of(s->partition, t->w->workers) != t->w->index)
         return -ERR_STALE;
-    if (!coord_host_whole(t->w, s->partition))
+    if (!is_in_sync_primary(t->w, s->partition))
         return -ERR_NOTWHOLE;
     /* Between a few keys, further pages would hold only tombstones. */
     residency_defer((uint32_t)min_u64(look.most, 1 + store_vnode_keys(t->w->store, s->partition)));
@@ -562,6 +593,39 @@ static void fetch(struct ask_table *t, struct ask *a)
     a->refused = read_pool_fetch(w->read_pool, on_fetched, w, a->id) != 0;
 }
 
+/* Count the remaining partitions, and answer. It may continue in a later iteration instead. */
+static void count_keys(struct ask_table *t, struct ask *a)
+{
+    struct worker *w = t->w;
+    int64_t budget = TALLY_STEP;
+    int rc = 0;
+
+    for (uint32_t *p = &a->scan.partition; *p < w->ring_index.partitions; ++*p) {
+        uint64_t keys;
+        bool is_late;
+
+        if (ring_worker_of(*p, w->workers) != w->index || !is_in_sync_primary(w, *p))
+            continue;
+        rc = store_count_keys(w->store, *p, w->engine.wall_ms, &budget, &keys, &is_late);
+        if (rc == 0 && (rc = buf_append_varint(&a->pattern, *p)) == 0)
+            rc = buf_append_varint(&a->pattern, 2 * keys + is_late);
+        if (rc != 0 && rc != -ERR_NOTFOUND)
+            break;
+        rc = 0;
+    }
+    if (rc == -ERR_AGAIN && w->engine.now_us < a->due_us) {
+        enqueue(t, a);
+    } else if (rc == -ERR_BUSY) {
+        a->fetching = a->refused = true;
+    } else {
+        struct buf counts = a->pattern;
+
+        a->pattern = (struct buf){0};
+        answer(t, a, &(struct coord_reply){.status = rc, .object = buf_slice(&counts)});
+        buf_free(&counts);
+    }
+}
+
 static void own_due(void *arg)
 {
     struct ask_table *t = arg;
@@ -575,6 +639,10 @@ static void own_due(void *arg)
         t->first_own = a->next_own;
         if (t->first_own == 0)
             t->last_own = 0;
+        if (a->counts) {
+            count_keys(t, a);
+            break;
+        }
         struct coord_reply reply = a->shows ? own_shown(t->w, a->scan.pattern, &shown, text)
                                             : run_scan(t, &a->scan, &next);
 
@@ -598,8 +666,11 @@ static void serve_scan(struct worker *w, uint16_t member, uint16_t worker, const
     struct position next;
     struct coord_reply reply = {.status = -ERR_INVAL};
 
-    if (m->from.len == POSITION_BYTES && m->to.len == POSITION_BYTES && w->view.epoch != 0 &&
-        m->partition < w->ring_index.partitions) {
+    if (m->counts != 0) { /* it takes the path of a scan that must wait */
+        s = (struct engine_scan){0};
+        reply.status = w->view.epoch != 0 ? -ERR_COLD : -ERR_UNAVAILABLE;
+    } else if (m->from.len == POSITION_BYTES && m->to.len == POSITION_BYTES && w->view.epoch != 0 &&
+               m->partition < w->ring_index.partitions) {
         memcpy(s.from.b, m->from.data, POSITION_BYTES);
         memcpy(s.to.b, m->to.data, POSITION_BYTES);
         reply = run_scan(w->asks, &s, &next);
@@ -610,6 +681,7 @@ static void serve_scan(struct worker *w, uint16_t member, uint16_t worker, const
         struct ask *a = take(w->asks, ASK_OTHERS, m->request, member, worker);
 
         a->foreign = true;
+        a->counts = m->counts != 0;
         a->peer = w->view.members[member].id;
         if (queue_own(w->asks, a, &s) != 0)
             reply.status = -ERR_BUSY;

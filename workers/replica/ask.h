@@ -17,8 +17,9 @@ struct ask_table;
 int ask_open(struct worker *w);
 void ask_close(struct worker *w);
 
-/* The engine's scan, show, run and request_script_control; see engine.h. */
+/* The engine's scan, count, show, run and request_script_control; see engine.h. */
 int ask_scan(void *arg, uint64_t token, const struct engine_scan *scan);
+int ask_count(void *arg, uint64_t token, uint16_t member, uint16_t worker);
 int ask_show(void *arg, uint64_t token, uint16_t member, struct slice key);
 int ask_run(void *arg, uint64_t token, uint16_t worker, struct slice words);
 int ask_script_control(void *arg, uint64_t token, uint16_t member, uint16_t worker,

@@ -42,7 +42,6 @@ struct fake {
     bool pressure;
     int status; /* every request fails so */
     uint64_t keys, puts, gets;
-    uint64_t whole_vnodes, whole_keys;
     struct msg_PUT last_put;
     struct msg_GET last_get;
     struct fake_answer queue[8192];
@@ -187,9 +186,7 @@ static inline void fake_info(void *arg, struct worker_info *info)
 {
     const struct fake *f = arg;
 
-    info->counters[CTR_store_keys] = f->keys;
-    info->counters[CTR_store_whole] = f->whole_vnodes;
-    info->counters[CTR_store_whole_keys] = f->whole_keys;
+    info->counters[CTR_store_live_keys] = f->keys;
     info->durability = "always";
 }
 

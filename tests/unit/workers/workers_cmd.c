@@ -512,19 +512,6 @@ static bool the_second_node_has_ended(void *arg, uint16_t member)
     return member == 1;
 }
 
-static void the_number_of_keys_is_estimated_from_replicas_that_are_whole(void **state)
-{
-    static struct ring_view view;
-    static struct ring_index index;
-
-    (void)state;
-    give_a_ring(&view, &index);
-    fake->keys = 400000; /* with those of replicas that have moved away */
-    fake->whole_vnodes = 32;
-    fake->whole_keys = 75000;
-    EXPECT("DBSIZE", ":300000\r\n");
-}
-
 static void worker_ports_redirect_ten_times_and_then_serve(void **state)
 {
     static struct ring_view view;
@@ -808,7 +795,6 @@ int main(void)
         T(half_closed_clients_still_get_their_replies),
         T(quit_ends_the_connection_after_its_replies),
         T(the_largest_unread_output_goes_first),
-        T(the_number_of_keys_is_estimated_from_replicas_that_are_whole),
         T(worker_ports_redirect_ten_times_and_then_serve),
         T(a_loss_is_told_to_clients_that_ask_for_other_things),
         T(who_is_about_to_end_sends_cluster_clients_to_others),

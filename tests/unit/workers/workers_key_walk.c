@@ -221,16 +221,45 @@ static void flushall_deletes_what_a_quorum_knows_however_little_room_there_is(vo
     assert_string_equal(got(fd), "*0\r\n");
 }
 
-static void a_key_of_which_no_quorum_tells_is_told(void **state)
+static void expect_error(const char *command, const char *error)
+{
+    put_text(fd, command);
+    answer_all();
+    const char *reply = got(fd);
+
+    if (strncmp(reply, error, strlen(error)) != 0)
+        fail_msg("%s replies %s", command, reply);
+}
+
+static void a_key_that_no_quorum_can_read_fails_the_walk(void **state)
 {
     (void)state;
     spread();
     fake->status = -ERR_NOQUORUM;
-    put_text(fd, "KEYS *\r\n");
-    answer_all();
-    note(got(fd));
-    for (uint32_t i = 0; i < KEYS; i++)
-        assert_int_equal(keys[i].told, keys[i].at[0] || keys[i].at[1]);
+    expect_error("KEYS *\r\n", "-NOQUORUM");
+}
+
+static void a_walk_fails_without_a_read_quorum_of_primaries(void **state)
+{
+    static const char *const commands[] = {"KEYS *\r\n", "SCAN 0\r\n", "DBSIZE\r\n",
+                                           "RANDOMKEY\r\n", "FLUSHDB\r\n"};
+
+    (void)state;
+    spread();
+    fake->engine.conf.allow_flush = true;
+    fake->engine.conf.read_quorum = REPLICAS;
+    down = 1;
+    for (size_t i = 0; i < sizeof commands / sizeof commands[0]; i++)
+        expect_error(commands[i], "-NOQUORUM too few in-sync primaries");
+}
+
+static void a_walk_fails_without_the_only_replica_of_a_prefix(void **state)
+{
+    (void)state;
+    spread();
+    fake->engine.conf.read_quorum_of_n[1] = 1;
+    down = 0;
+    expect_error("KEYS *\r\n", "-NOQUORUM too few in-sync primaries");
 }
 
 static void one_replica_is_asked_where_reads_ask_one(void **state)
@@ -363,7 +392,9 @@ int main(void)
         T(keys_are_told_as_a_quorum_knows_them),
         T(a_scan_that_finds_no_room_for_reads_goes_on_from_its_cursor),
         T(flushall_deletes_what_a_quorum_knows_however_little_room_there_is),
-        T(a_key_of_which_no_quorum_tells_is_told),
+        T(a_key_that_no_quorum_can_read_fails_the_walk),
+        T(a_walk_fails_without_a_read_quorum_of_primaries),
+        T(a_walk_fails_without_the_only_replica_of_a_prefix),
         T(one_replica_is_asked_where_reads_ask_one),
         T(keys_that_have_one_replica_are_not_read_because_others_lack_them),
         T(a_client_that_goes_in_the_middle_leaves_nothing),
