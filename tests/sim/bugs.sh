@@ -170,8 +170,8 @@ INCOMPLETE_NEVER_STALE 6 --scene lone-fallback : a returning fallback answers be
 CENSUS_SKIPS_DEAD 6 --scene old-copy : a removed member has come back
 CENSUS_IGNORES_COPIES 6 --scene late-handover : the watermark of node .* passes write .*, which node .* holds
 CENSUS_UNCONFIRMED 6 --scene late-handover : the watermark of node .* passes write .*, which node .* holds
-PULL_DROPS_PURGED 1@928482000 --mergeable --ring --cold : the query of request .* has no result
-DAMAGED_AWAIT_EACH_OTHER 1@687484494 --mergeable : differs between nodes .* after all was well again
+PULL_DROPS_PURGED 6 --scene purged-write-back : request .* failed with NOQUORUM .* were there for it
+DAMAGED_AWAIT_EACH_OTHER 6 --scene both-damaged : two damaged replicas wait for each other
 PULL_IGNORES_RESET 20 --scene reset-pull : a pull still waits
 CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script
@@ -187,7 +187,7 @@ WATERMARK_ANY_VIEW 6 --scene removal : the watermark of node .* moves although n
 JOINED_EMPTY 6 --scene join : at node .* \(request .*\) misses write
 JOINED_FROM_ONE 6 --scene join : at node .* \(request .*\) misses write
 DRAINED_BEFORE 6 --scene drain : the data centre of node .* leaves with write
-DRAINED_WITHOUT_FALLBACKS 6@36 --scene fallback : the data centre of node .* leaves with write
+DRAINED_WITHOUT_FALLBACKS 6@113 --scene fallback : the data centre of node .* leaves with write
 REMOVED_RETURNS 6 --scene removal : node .* shows write .*, which was deleted and purged
 SHIP_HINT_FORGOTTEN 6 --scene fallback : node .* writes without a hint for data centre
 SHIP_HINT_BEFORE_ACK 6 --scene cut : node .* removes its hint, and data centre .* has .* copies of write

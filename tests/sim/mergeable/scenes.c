@@ -285,7 +285,7 @@ static void play_former_owner(struct sim *s)
     unsigned node = node_of(s, THIRD);
     struct ring_walk *walk = &s->node[node].index.walk[s->key[KEY].partition], before = *walk;
 
-    pass_time(s, SEC(2)); /* until all read repairs have been checked */
+    pass_time(s, LONG_US); /* until all read repairs have been checked, and there are watermarks */
     s->amnesiacs = 1u << node;
     s->surplus_us = LONG_US;
     disk_forget(s, node, KEY);
@@ -420,6 +420,7 @@ static void purge_behind_fallback(struct sim *s)
     do
         disk_restore(s, node);
     while (!s->node[node].unnoticed);
+    s->node[node].unnoticed = false; /* it has issued no dot, so it needs no new ID */
 }
 
 /* Without the first primary, whose new dots would cover its old ones. */
@@ -480,6 +481,8 @@ static void play_purged_and_created(struct sim *s)
 static void play_lone_fallback(struct sim *s)
 {
     purge_behind_fallback(s);
+    if (s->options.seed % 2 == 1) /* as after any new view of the ring */
+        s->node[node_of(s, FALLBACK)].disk.vnode[s->key[KEY].partition].standing = STANDING_MISSING;
     run_only(s, PLACE(FALLBACK));
     const struct request *read = client_check_one(s, KEY, node_of(s, FALLBACK), 1);
 
@@ -544,6 +547,51 @@ static void play_purged_pages(struct sim *s)
     worker_turn(&s->node[node].worker[0]);
     pass_time(s, SEC(8));
     expect_no_purged_member(s, SECOND);
+}
+
+/* An update that changes nothing writes an expired collection back to the primary that has just purged it. */
+static void play_purged_write_back(struct sim *s)
+{
+    struct model_request expire = {1,
+                                   {{.op = MODEL_EXPIRE, .expiry_ms = node_wall_ms(s, 0) + 1000}}};
+
+    s->purges_paused = true;
+    client_check_attempt(s, history_add_write(s, KEY, expire), node_of(s, FIRST));
+    await_success(s);
+    pass_time(s, 2 * LONG_US);
+    s->repair_paused = true;
+    pass_time(s, SEC(1));
+    s->purges_paused = false;
+    disk_purge(&s->node[node_of(s, THIRD)].worker[0], s->key[KEY].partition);
+    s->purges_paused = true;
+    pass_time(s, SEC(8));
+    if (object_at(s, THIRD) != NULL)
+        sim_fail(s, "a primary has not purged the key of the scene");
+    s->rule[0].w = 3; /* so the read confirms nothing */
+    s->rule[0].sloppy = false;
+    run_only(s, PRIMARIES);
+    run_command(s, FIRST, MODEL_REMOVE, 0);
+}
+
+/* Two primaries each have a version that nobody else has, and lose its pages. */
+static void play_both_damaged(struct sim *s)
+{
+    s->amnesiacs = ALL_NODES;
+    s->repair_paused = true;
+    for (unsigned place = FIRST; place <= SECOND; place++) {
+        run_only(s, PLACE(place) | PLACE(FALLBACK + place));
+        set_members(s, place, FILLED + place, MODEL_MEMBERS);
+        run_only(s, PLACE(place));
+        disk_wipe(s, node_of(s, FALLBACK + place));
+        pass_time(s, SEC(8));
+        while (pages_damage(s, node_of(s, place), KEY))
+            ;
+    }
+    run_only(s, ALL_NODES);
+    pass_time(s, 6 * LONG_US); /* a repair needs a moment in which no hint makes its sources pull */
+    for (unsigned place = FIRST; place <= SECOND; place++)
+        if (pages_are_missing(s, node_of(s, place), KEY))
+            sim_fail(s, "two damaged replicas wait for each other");
 }
 
 static void cut_off_fallbacks(struct sim *s, uint64_t duration_us)
@@ -674,7 +722,7 @@ static const struct scene {
     {"blind-removal", play_blind_removal, 3, false, 60000, 96},
     {"hidden-type", play_hidden_type, 3, false, 60000, 1024},
     {"lapsed-expiry", play_lapsed_expiry, 3, false, 60000, 96},
-    {"former-owner", play_former_owner, 3, false, 60000, 48},
+    {"former-owner", play_former_owner, 3, false, 4000, 48},
     {"lagging-third", play_lagging_third, 3, true, 60000, 48},
     {"reset-pull", play_reset_pull, 3, false, 60000, 48},
     {"lost-pages", play_lost_pages, 3, false, 4000, 48},
@@ -687,6 +735,8 @@ static const struct scene {
     {"lone-fallback", play_lone_fallback, 3, false, 4000, 96},
     {"stale-hints", play_stale_hints, 3, false, 60000, 96},
     {"late-refusal", play_late_refusal, 3, false, 60000, 48},
+    {"purged-write-back", play_purged_write_back, 3, false, 4000, 48},
+    {"both-damaged", play_both_damaged, 3, false, 60000, 48},
     {"old-copy", play_old_copy, 3, false, 4000, 96},
     {"late-update", play_late_update, 3, false, 4000, 1024},
     {"late-handover", play_late_handover, 3, false, 4000, 96},
