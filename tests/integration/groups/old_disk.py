@@ -8,9 +8,9 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from lib import case, equal, eventually, finish
+from lib import BUILD, case, equal, eventually, finish
 from lib_founding import DATABASES, SETTINGS, call, replicas, voter_ids, wait_for_voters
-from lib_node import Node, make_nodes, stop_all
+from lib_node import Node, make_nodes, stop_all, wipe_all
 
 db1, db2, db3 = nodes = make_nodes(3)
 SEEDS = [node.seed for node in nodes]
@@ -183,6 +183,20 @@ def a_new_node_at_the_address_of_a_member_raises_no_alarm() -> None:
     start(db3)
     wait_for_voters(nodes)
     assert ALARM not in db3.log()
+
+
+@case
+def a_rollback_also_takes_the_votes_on_users_and_functions() -> None:
+    wipe_all(nodes)
+    SAME_FILES.clear()  # this voter belongs to the inode of node-id
+    start(*nodes)
+    eventually("all nodes vote", lambda: "era 1, revision 1, 3 of 3 voters up" in db3.cluster("status"))
+    stop_all(nodes)
+    for node in (db1, db2):
+        subprocess.run([f"{BUILD}/clockwised", "-c", node.conf, "--rolled-back"], capture_output=True, check=True)
+    start(*nodes)
+    eventually("all members replace the lost majority", lambda: "libraries: era 2" in db3.cluster("status"))
+    assert not any(ALARM in node.log() for node in nodes)
 
 
 finish()
