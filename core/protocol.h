@@ -194,6 +194,8 @@
 #define PROTOCOL_STARTS 10
 /* The first version in which a worker reports the live keys of all its vnodes at once. */
 #define PROTOCOL_KEY_COUNTS 10
+/* The first version in which a replica tells an outdated coordinator its preference lists. */
+#define PROTOCOL_PLACEMENT_REPLIES 10
 
 struct protocol_range {
     uint8_t oldest, newest;

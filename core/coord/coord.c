@@ -15,6 +15,7 @@
 #include "core/coord/coord_large.h"
 #include "core/coord/coord_query.h"
 #include "core/coord/coord_remote.h"
+#include "core/coord/coord_repeat.h"
 #include "core/coord/coord_rmw.h"
 #include "core/protocol.h"
 
@@ -471,6 +472,8 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
 
         if (target == r->u.put.setup.count)
             return;
+        if (m->status == ERR_STALE)
+            put_await_ring(&r->u.put);
         if (m->status == -DELTA_LACKS_BASE)
             coord_put_send_whole(c, r, target);
         else if (m->status == -LARGE_LACKS_PAGES)
@@ -485,6 +488,8 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
         /* What was found since an earlier repair is not in what that one brought. */
         if (target == r->u.get.setup.count || (m->repair != 0 && m->repair != r->repair[target]))
             return;
+        if (m->status == ERR_STALE)
+            get_await_ring(&r->u.get);
         if (m->status == -DELTA_LACKS_BASE)
             coord_get_repair_whole(c, r, target);
         else
@@ -538,6 +543,8 @@ void coord_take_read(struct coord *c, const struct asker *from, const struct msg
         event.kind = lacks ? GET_ON_DAMAGED : GET_ON_FAIL;
         if (m->status == ERR_NOTWHOLE)
             suspect(c, c->lacking, r, target);
+        if (m->status == ERR_STALE)
+            get_await_ring(&r->u.get);
     } else {
         uint64_t since = c->now_us - r->start_us;
 
@@ -626,6 +633,9 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
     case MSG_QUERY_DONE:
         coord_query_take(c, &m->u.QUERY_DONE);
         break;
+    case MSG_PLACEMENT:
+        coord_repeat_take_placement(c, &m->u.PLACEMENT);
+        break;
     case MSG_FETCH_PAGES:
     case MSG_PAGES:
         coord_large_receive(c, &asker, m);
@@ -705,6 +715,8 @@ static void tick_put(struct coord *c, struct request *r)
 {
     struct put *p = &r->u.put;
 
+    if (c->now_us >= p->again_us && coord_repeat_with_view(c, r))
+        return;
     p->live = coord_liveness(c, r, p->setup.primaries, p->answered);
     coord_put_event(c, r, (struct put_event){.kind = PUT_ON_TIME});
 }
@@ -716,8 +728,16 @@ static void tick_get(struct coord *c, struct request *r)
     /* Only a queued acknowledgement can wake a read that waits for its own replica. */
     if (g->setup.blocking && !g->answered && g->local && !g->local_durable && !g->local_lags)
         ASSERT(c->acks.head != c->acks.tail);
+    if (c->now_us >= g->again_us && coord_repeat_with_view(c, r))
+        return;
     g->live = coord_liveness(c, r, g->setup.primaries, g->answered);
     coord_get_event(c, r, (struct get_event){.kind = GET_ON_TIME});
+}
+
+static void tick_query(struct coord *c, struct request *r)
+{
+    if (!coord_repeat_with_view(c, r))
+        coord_query_continue(c, r);
 }
 
 uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
@@ -741,7 +761,7 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
         else if (r->kind == REQUEST_RMW)
             coord_rmw_continue(c, r);
         else if (r->kind == REQUEST_QUERY)
-            coord_query_continue(c, r);
+            tick_query(c, r);
         else if (r->kind == REQUEST_AFTER)
             coord_after_continue(c, r);
         else

@@ -92,7 +92,7 @@ void coord_close(struct coord *c);
 void coord_set_conf(struct coord *c, const struct coord_conf *conf);
 
 /* A new ring view: both are borrowed until the next call. Requests in flight go on with the replicas
- * they have. */
+ * they have, unless those refuse them or are too few (coord_repeat.h). */
 void coord_set_view(struct coord *c, const struct ring_view *view, const struct ring_index *index);
 
 /* A client's request, as a PUT or GET message (request and epoch are ignored). `token` comes back in

@@ -53,7 +53,6 @@ void coord_put_targets(struct coord *c, const struct place *p, const struct msg_
             uint8_t dw = coord_wanted(put->dw, p->rule->dw, n);
 
             setup->also = bits;
-            setup->next_list = p->phase >= RING_SWITCHED ? setup->counted : bits;
             setup->also_w = w > dw ? w : dw;
             setup->also_w = setup->also_w > 0 ? setup->also_w : 1;
             setup->also_pw = coord_wanted(put->pw, p->rule->pw, n);
@@ -129,6 +128,33 @@ int coord_fence_read(struct coord *c, const struct place *p, const struct msg_RE
         return 0;
     coord_count(c, COORD_FENCED, 1);
     return -ERR_STALE;
+}
+
+static struct slice encode_walk(const struct coord *c, const struct ring_walk *walk,
+                                struct node_id ids[LIMIT_WALK])
+{
+    for (uint8_t i = 0; i < walk->count; i++)
+        ids[i] = c->view->members[walk->member[i]].id;
+    return slice_of(ids, walk->count * sizeof ids[0]);
+}
+
+void coord_send_placement(struct coord *c, const struct asker *asker, uint64_t request,
+                          const struct place *p)
+{
+    const struct ring_walk *other = &c->index->other[p->partition];
+    struct node_id walk_ids[LIMIT_WALK], other_ids[LIMIT_WALK];
+    struct msg m = {.kind = MSG_PLACEMENT,
+                    .u.PLACEMENT = {.request = request,
+                                    .epoch = p->epoch,
+                                    .proposer = slice_of(p->proposer->b, NODE_ID_BYTES),
+                                    .phase = p->phase,
+                                    .primaries = p->walk->primaries,
+                                    .walk = encode_walk(c, p->walk, walk_ids),
+                                    .other_primaries = other->primaries,
+                                    .other = encode_walk(c, other, other_ids)}};
+
+    ASSERT(asker->remote && !asker->relay && !coord_is_borrowed(c, p));
+    coord_tell(c, asker, &m);
 }
 
 bool coord_is_outsider(const struct coord *c, const struct place *p, uint64_t epoch)

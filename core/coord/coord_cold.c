@@ -254,6 +254,18 @@ int coord_cold_defer(struct coord *c, enum wait_reason reason, const struct aske
     return defer(c, reason, asker, cold, deadline_us, NULL);
 }
 
+/* With this worker's own lists, a repeated read would be refused again, and could miss again. */
+int coord_cold_get(struct coord *c, const struct asker *asker, const struct place *place,
+                   const struct msg_GET *get, uint64_t deadline_us)
+{
+    struct cold cold = {.kind = COLD_GET, .get = *get};
+
+    if (coord_is_borrowed(c, place))
+        cold.borrowed =
+            (struct borrowed_walk){place->epoch, *place->proposer, place->phase, *place->walk};
+    return defer(c, WAIT_DISK, asker, &cold, deadline_us, NULL);
+}
+
 int coord_cold_put(struct coord *c, enum wait_reason reason, const struct asker *asker,
                    const struct place *place, const struct msg_PUT *put)
 {
@@ -371,6 +383,8 @@ static int run_get(struct coord *c, const struct request *r, const struct msg_GE
 
     if (!coord_place(c, get->key, &place))
         return -ERR_STALE;
+    if (r->u.cold.borrowed.epoch != 0)
+        coord_borrow(c, &place, &r->u.cold.borrowed, NULL);
     if (place.mine)
         return coord_get_here(c, &r->asker, &place, get, r->deadline_us);
     return r->asker.remote ? -ERR_STALE : coord_forward_get(c, &r->asker, &place, get);

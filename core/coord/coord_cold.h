@@ -40,6 +40,8 @@ struct request *coord_cold_next_write(const struct request *r);
 /* Each of these takes over work that has met this reason. 0 or -ERR_BUSY. */
 int coord_cold_defer(struct coord *c, enum wait_reason reason, const struct asker *asker,
                      struct cold *cold, uint64_t deadline_us);
+int coord_cold_get(struct coord *c, const struct asker *asker, const struct place *place,
+                   const struct msg_GET *get, uint64_t deadline_us); /* WAIT_DISK */
 int coord_cold_put(struct coord *c, enum wait_reason reason, const struct asker *asker,
                    const struct place *place, const struct msg_PUT *put);
 int coord_cold_merge(struct coord *c, enum wait_reason reason, const struct asker *asker,

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_degraded.h"
 #include "core/coord/coord_event.h"
@@ -43,7 +44,7 @@ static void start(struct coord *c, struct request *r, const struct get_setup *se
     r->cold_actions = 0;
     r->pos = p->pos;
     r->partition = p->partition;
-    r->epoch = c->view->epoch;
+    coord_note_ring(r, p);
     r->start_us = c->now_us;
     r->deadline_us = setup->deadline_us;
     get_init(&r->u.get, setup, readable, digest, durable);
@@ -97,6 +98,8 @@ static bool is_current(struct coord *c, const struct place *place, bool stale)
         return false;
     if (c->degraded != DEGRADED_NO) /* other coordinators do not wait for it */
         return false;
+    if (coord_is_borrowed(c, place)) /* it has not followed that ring */
+        return false;
     if (c->in_touch_ms == 0)
         c->in_touch_ms = c->wall_ms + IN_TOUCH_MS;
     return place->self == 0 && place->other == NULL && object_is_mergeable(&c->mine) &&
@@ -127,8 +130,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
 
     rc = rc != 0 ? rc : load_own(c, place, get, &object);
     if (rc == -ERR_COLD)
-        return coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_GET, .get = *get},
-                                deadline_us);
+        return coord_cold_get(c, asker, place, get, deadline_us);
     /* After failures, R primaries can all have missed a write that a sloppy quorum acknowledged. */
     bool stale = setup.before_write && c->now_us < c->stale_until_us;
 
@@ -172,6 +174,8 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     r->asker = *asker;
     r->request_id = get->request_id;
     r->wants_summary = wants_summary;
+    r->asked.replicas = get->r;
+    r->asked.primaries = get->pr;
     r->key = hold_keep(&c->holds, get->key);
     setup.r = setup.r > 0 ? setup.r : 1;
     setup.count = coord_targets(c, place, r, &setup.self);
@@ -188,6 +192,21 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
         setup.hedge_us = c->latency.p99_us;
     start(c, r, &setup, place, rc, refused_time);
     return 0;
+}
+
+int coord_get_repeat(struct coord *c, struct request *r, const struct place *place,
+                     struct slice key)
+{
+    struct msg_GET get = {.key = key,
+                          .flags = r->wants_summary ? GET_SUMMARY : 0,
+                          .r = r->asked.replicas,
+                          .pr = r->asked.primaries,
+                          .request_id = r->request_id};
+    int rc = coord_get_here(c, &r->asker, place, &get, r->deadline_us);
+
+    if (rc == 0)
+        coord_get_event(c, r, (struct get_event){.kind = GET_ON_REPLACED});
+    return rc;
 }
 
 /* ---- Actions. */
@@ -269,7 +288,7 @@ static int repair(struct coord *c, struct request *r, const struct get_action *a
 {
     struct msg m = {.kind = MSG_MERGE,
                     .u.MERGE = {.request = a->full ? r->id : 0,
-                                .epoch = c->view->epoch,
+                                .epoch = max_u64(c->view->epoch, r->epoch),
                                 .flags = MERGE_REPAIR}};
     int rc = have_whole(c, r);
 

@@ -8,6 +8,7 @@
  *   coord_park.c     writes of other coordinators that have to wait a moment, in their order
  *   coord_cold.c     requests that wait, and what wakes them
  *   coord_change.c   both of them while the ring changes, and what replicas let count
+ *   coord_repeat.c   requests that are repeated with a newer ring
  *   coord_replica.c  this worker as a replica: MERGE and READ of others, merging into the own vnode
  *   coord_delta.c    large mergeable objects as deltas
  *   coord_remote.c   hints for other data centres, and the relay of their writes
@@ -223,6 +224,14 @@ enum cold_kind {
     COLD_PUT_SEND
 };
 
+/* The list in force of another node's ring (coord_repeat.h). */
+struct borrowed_walk {
+    uint64_t epoch; /* 0: there is none */
+    struct node_id proposer;
+    uint8_t phase;
+    struct ring_walk walk;
+};
+
 /* Work that waits. Its byte strings are in the holds of its slot, or in `overflow`. */
 struct cold {
     uint8_t kind;         /* enum cold_kind */
@@ -230,7 +239,10 @@ struct cold {
     struct request *next; /* in that list */
     struct buf overflow;
     union {
-        struct msg_GET get;
+        struct {
+            struct msg_GET get;
+            struct borrowed_walk borrowed; /* of a repeated read */
+        };
         struct msg_PUT put;
         struct msg_READ read;
         struct msg_MERGE merge;
@@ -301,6 +313,12 @@ struct request {
     uint8_t worker[LIMIT_WALK];
     uint32_t sent_us[LIMIT_WALK]; /* a read: when target was asked, since start_us */
     uint32_t repair[LIMIT_WALK];  /* a read: number of the newest repair of target */
+    struct node_id proposer;      /* of the ring of `epoch` */
+    uint8_t phase;                /* of the partition in that ring */
+    bool was_mergeable;           /* a write: its key, before it */
+    struct {
+        uint8_t replicas, primaries, synced;
+    } asked; /* the client's W, PW and DW, or R and PR; 0: as configured */
     union {
         struct put put;
         struct get get;
@@ -417,11 +435,50 @@ struct place {
     const struct ring_walk
         *other; /* the list of the other table while the partition moves, or NULL */
     const struct quorum_rule *rule;
-    uint8_t phase; /* enum ring_phase */
-    uint8_t n;     /* primaries: the first n of the walk */
-    uint8_t self;  /* index of this node in the walk, or COORD_NO_SELF */
-    bool mine;     /* on this node the partition belongs to this worker */
+    uint64_t epoch;                 /* of the ring that has these lists */
+    const struct node_id *proposer; /* likewise */
+    uint8_t phase;                  /* enum ring_phase */
+    uint8_t n;                      /* primaries: the first n of the walk */
+    uint8_t self;                   /* index of this node in the walk, or COORD_NO_SELF */
+    bool mine;                      /* on this node the partition belongs to this worker */
 };
+
+/* Are the lists another node's, and not those of this worker's view (coord_repeat.h)? */
+static inline bool coord_is_borrowed(const struct coord *c, const struct place *place)
+{
+    return place->proposer != &c->view->proposer;
+}
+
+/* Set the list in force, and what follows from it and from place->rule. */
+static inline void coord_set_walk(const struct coord *c, struct place *place,
+                                  const struct ring_walk *walk)
+{
+    place->walk = walk;
+    place->n = place->rule->n < walk->count ? place->rule->n : walk->count;
+    place->self = COORD_NO_SELF;
+    for (uint8_t i = 0; i < walk->count; i++)
+        if (walk->member[i] == c->view->self)
+            place->self = i;
+}
+
+/* Replace the lists of this worker's view. Both arguments must outlive the place. `other` may be NULL. */
+static inline void coord_borrow(const struct coord *c, struct place *place,
+                                const struct borrowed_walk *from, const struct ring_walk *other)
+{
+    place->epoch = from->epoch;
+    place->proposer = &from->proposer;
+    place->phase = from->phase;
+    place->other = other;
+    coord_set_walk(c, place, &from->walk);
+}
+
+/* Note which ring a request's members are from. */
+static inline void coord_note_ring(struct request *r, const struct place *place)
+{
+    r->epoch = place->epoch;
+    r->proposer = *place->proposer;
+    r->phase = place->phase;
+}
 
 /* How many replicas to wait for. What a client asks for is taken literally; a configured number adapts
  * to a cluster that is smaller than that. */
@@ -523,6 +580,9 @@ int coord_put_after_read(struct coord *c, const struct asker *asker, const struc
 /* Replicate an object that the own vnode holds, as if it had just been written here. There must be room for the request. */
 void coord_put_replicate(struct coord *c, const struct asker *asker, const struct place *place,
                          struct slice key, struct slice object, struct dot dot);
+/* Replace an unanswered write by a new quorum at this place. 0, or -ERR_BUSY: nothing has changed. */
+int coord_put_repeat(struct coord *c, struct request *r, const struct place *place,
+                     struct slice key);
 void coord_put_event(struct coord *c, struct request *r, struct put_event event);
 /* The target lacks the base of its delta, or the object had to be fetched. */
 void coord_put_send_whole(struct coord *c, struct request *r, uint8_t target);
@@ -532,6 +592,9 @@ void coord_put_keep_hint(struct coord *c, struct request *r, uint8_t primary);
 /* coord_get.c. -ERR_BUSY likewise. */
 int coord_get_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_GET *get, uint64_t deadline_us);
+/* As coord_put_repeat(). */
+int coord_get_repeat(struct coord *c, struct request *r, const struct place *place,
+                     struct slice key);
 void coord_get_event(struct coord *c, struct request *r, struct get_event event);
 /* The base of a delta was missing: in the target's answer, or in its repair. */
 void coord_get_ask_whole(struct coord *c, struct request *r, uint8_t target);

@@ -38,16 +38,13 @@ bool coord_locate(const struct coord *c, struct slice key, struct place *out)
     if (c->view == NULL || c->view->epoch == 0)
         return false;
     out->partition = position_partition(&out->pos, c->view->q_bits);
-    out->walk = &c->index->walk[out->partition];
+    out->epoch = c->view->epoch;
+    out->proposer = &c->view->proposer;
     out->other =
         c->index->other[out->partition].count > 0 ? &c->index->other[out->partition] : NULL;
     out->phase = c->view->phase[out->partition];
     out->rule = rule_for(c, key);
-    out->n = out->rule->n < out->walk->count ? out->rule->n : out->walk->count;
-    out->self = COORD_NO_SELF;
-    for (uint8_t i = 0; i < out->walk->count; i++)
-        if (out->walk->member[i] == c->view->self)
-            out->self = i;
+    coord_set_walk(c, out, &c->index->walk[out->partition]);
     out->mine = c->view->self != RING_NO_OWNER &&
                 coord_worker_at(c, c->view->self, out->partition) == c->worker;
     return out->walk->count > 0;

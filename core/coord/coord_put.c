@@ -421,27 +421,21 @@ static bool awaits_all(const struct job *job)
            (job->was_mergeable && job->place->self != 0);
 }
 
-/* The object is in c->object. */
-__attribute__((always_inline)) static inline void replicate(struct coord *c, const struct job *job,
-                                                            struct request *r, struct ack *ack)
+/* Fill in the replicas of a write. Returns its quorum. */
+__attribute__((always_inline)) static inline struct put_setup
+plan_quorum(struct coord *c, const struct place *p, const struct msg_PUT *put, struct request *r)
 {
-    const struct place *p = job->place;
-    const struct msg_PUT *put = job->put;
     uint8_t w = coord_wanted(put->w, p->rule->w, p->n),
             dw = coord_wanted(put->dw, p->rule->dw, p->n);
     struct put_setup setup = {.w = w > dw ? w : dw,
                               .pw = coord_wanted(put->pw, p->rule->pw, p->n),
                               .sloppy = coord_is_sloppy(p),
-                              .awaits_all = awaits_all(job),
                               .again_us = AGAIN_US,
-                              .patience_us = 1000ull * c->conf.patience_ms,
-                              .deadline_us = coord_deadline(c, put->timeout_ms)};
+                              .patience_us = 1000ull * c->conf.patience_ms};
 
     if (COORD_BUG(REMOTE_COPY_COUNTS) && c->has_remote_sites && setup.w > 0)
         setup.w--;
     setup.w = setup.w > 0 ? setup.w : 1;
-    if (job->is_paged)
-        setup.deadline_us = coord_large_extend_quorum(c, job->asker, setup.deadline_us);
     coord_put_targets(c, p, put, r, &setup);
     setup.overlap = liveness_overlap(p->n, setup.w, p->rule->r);
     setup.replica_us = coord_replica_us(c, r, setup.primaries);
@@ -452,11 +446,29 @@ __attribute__((always_inline)) static inline void replicate(struct coord *c, con
         /* Such a replica answers pings, so it would never be replaced by a fallback in time. */
         setup.suspects |= coord_degraded_targets(c, r, setup.count, DEGRADED_DISK);
     }
-    r->asker = *job->asker;
-    r->dot = job->write.dot;
+    coord_note_ring(r, p);
     r->pos = p->pos;
     r->partition = p->partition;
-    r->epoch = c->view->epoch;
+    r->asked.replicas = put->w;
+    r->asked.primaries = put->pw;
+    r->asked.synced = put->dw;
+    return setup;
+}
+
+/* The object is in c->object. */
+__attribute__((always_inline)) static inline void replicate(struct coord *c, const struct job *job,
+                                                            struct request *r, struct ack *ack)
+{
+    const struct msg_PUT *put = job->put;
+    struct put_setup setup = plan_quorum(c, job->place, put, r);
+
+    setup.awaits_all = awaits_all(job);
+    setup.deadline_us = coord_deadline(c, put->timeout_ms);
+    if (job->is_paged)
+        setup.deadline_us = coord_large_extend_quorum(c, job->asker, setup.deadline_us);
+    r->asker = *job->asker;
+    r->dot = job->write.dot;
+    r->was_mergeable = job->was_mergeable;
     r->flags = job->flags;
     r->synced = job->acks == &c->syncs;
     r->start_us = c->now_us;
@@ -657,6 +669,44 @@ void coord_put_replicate(struct coord *c, const struct asker *asker, const struc
     c->object = object;
     c->object_loaded = true;
     replicate(c, &job, r, &ack);
+}
+
+int coord_put_repeat(struct coord *c, struct request *r, const struct place *place,
+                     struct slice key)
+{
+    struct acks *acks = r->synced ? &c->syncs : &c->acks;
+    struct msg_PUT put = {.w = r->asked.replicas, .pw = r->asked.primaries, .dw = r->asked.synced};
+
+    if (acks_full(acks) || c->table.first_free == COORD_NOWHERE ||
+        hold_blocks(key.len) > c->holds.free)
+        return -ERR_BUSY;
+    struct request *next = table_take(&c->table, REQUEST_PUT);
+    struct put_setup setup = plan_quorum(c, place, &put, next);
+    struct ack ack = {
+        .kind = ACK_REQUEST, .request = next->id, .context = hold_nothing(), .old = hold_nothing()};
+
+    setup.awaits_all = r->u.put.setup.awaits_all || (r->was_mergeable && place->self != 0);
+    setup.deadline_us = next->deadline_us = r->deadline_us;
+    next->start_us = r->start_us;
+    next->asker = r->asker;
+    next->dot = r->dot;
+    next->flags = r->flags;
+    next->synced = r->synced;
+    next->was_mergeable = r->was_mergeable;
+    next->key = hold_keep(&c->holds, key);
+    next->written = r->written;
+    next->context = r->context;
+    next->old = r->old;
+    r->written = r->context = r->old = hold_nothing();
+    put_init(&next->u.put, &setup);
+    coord_put_event(c, next, (struct put_event){.kind = PUT_ON_START});
+    for (uint8_t i = 0; COORD_BUG(REPEAT_COUNTS_REFUSALS) && i < r->u.put.setup.primaries; i++)
+        next->u.put.state[i] = PUT_TARGET_ACKED;
+    /* The coordinator may be a fallback now, whose copy counts only together with its hint. */
+    ack.lsn = c->last_lsn;
+    ack_push(c, acks, &ack);
+    coord_put_event(c, r, (struct put_event){.kind = PUT_ON_REPLACED});
+    return 0;
 }
 
 /* ---- Actions. */

@@ -2,6 +2,7 @@
 #include "core/coord/coord_query.h"
 
 #include "base/number.h"
+#include "core/coord/coord_change.h"
 #include "core/coord/coord_cold.h"
 #include "core/coord/coord_large.h"
 #include "core/large/large_command.h"
@@ -47,6 +48,7 @@ void coord_query_answer(struct coord *c, const struct asker *asker, const struct
 void coord_query_serve(struct coord *c, const struct asker *asker, const struct msg_QUERY *m)
 {
     struct resp_out own = {0}, *reply = &own;
+    struct place place;
     int rc = serve(c, m, &reply);
     bool deferred =
         wait_is_needed(rc) &&
@@ -55,6 +57,9 @@ void coord_query_serve(struct coord *c, const struct asker *asker, const struct 
     struct msg_QUERY_DONE answer = {
         .request = m->request, .status = (uint32_t)-rc, .reply = buf_slice(&reply->buf)};
 
+    /* A query does not name its ring. No ring is older than the first. */
+    if (rc == -ERR_BEHIND && asker->remote && coord_place(c, m->key, &place) && place.epoch > 1)
+        coord_send_placement(c, asker, m->request, &place);
     if (!deferred)
         coord_query_answer(c, asker, &answer);
     resp_free(&own);
@@ -132,6 +137,34 @@ void coord_query_continue(struct coord *c, struct request *r)
     buf_free(&copies);
 }
 
+static void set_targets(struct coord *c, struct request *r, const struct place *place)
+{
+    uint8_t self;
+
+    coord_note_ring(r, place);
+    r->u.query = (struct query){.count = coord_targets(c, place, r, &self),
+                                .primaries = place->n,
+                                .first = place->self < place->n ? place->self : 0};
+}
+
+void coord_query_set_place(struct coord *c, struct request *r, const struct place *place)
+{
+    struct query *q = &r->u.query;
+    uint8_t earlier_count = q->count;
+    uint16_t earlier[LIMIT_WALK];
+
+    memcpy(earlier, r->member, earlier_count * sizeof earlier[0]);
+    set_targets(c, r, place);
+    /* A former replica may be the only one with the version that the read has found. */
+    for (uint8_t i = 0; i < earlier_count && q->count < LIMIT_WALK; i++) {
+        if (earlier[i] >= c->view->member_count ||
+            coord_target_of(r, q->count, earlier[i]) < q->count)
+            continue;
+        r->member[q->count] = earlier[i];
+        r->worker[q->count++] = (uint8_t)coord_worker_at(c, earlier[i], place->partition);
+    }
+}
+
 static int begin(struct coord *c, uint64_t token, const struct place *place, struct msg_QUERY query)
 {
     uint32_t blocks =
@@ -139,7 +172,6 @@ static int begin(struct coord *c, uint64_t token, const struct place *place, str
     /* A query that waits at this worker needs a second slot. */
     bool has_room = blocks <= c->holds.free && c->table.used < c->table.count / 2;
     struct request *r = has_room ? table_take(&c->table, REQUEST_QUERY) : NULL;
-    uint8_t self;
 
     if (r == NULL)
         return -ERR_BUSY;
@@ -149,9 +181,7 @@ static int begin(struct coord *c, uint64_t token, const struct place *place, str
     r->key = hold_keep(&c->holds, query.key);
     r->context = hold_keep(&c->holds, query.dots);
     r->old = hold_keep(&c->holds, query.commands);
-    r->u.query = (struct query){.count = coord_targets(c, place, r, &self),
-                                .primaries = place->n,
-                                .first = place->self < place->n ? place->self : 0};
+    set_targets(c, r, place);
     ask_next(c, r, query);
     return 0;
 }

@@ -13,6 +13,7 @@ int coord_query(struct coord *c, uint64_t token, const struct object *object, st
 /* The rest is for core/coord. */
 
 struct asker;
+struct place;
 struct request;
 
 void coord_query_serve(struct coord *c, const struct asker *asker, const struct msg_QUERY *m);
@@ -21,5 +22,8 @@ void coord_query_take(struct coord *c, const struct msg_QUERY_DONE *m);
 
 /* A REQUEST_QUERY is due. */
 void coord_query_continue(struct coord *c, struct request *r);
+
+/* From now on, a REQUEST_QUERY asks the replicas of this place first. */
+void coord_query_set_place(struct coord *c, struct request *r, const struct place *place);
 
 #endif

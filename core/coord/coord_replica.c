@@ -252,6 +252,15 @@ static int keep_hint(struct coord *c, uint32_t partition, const struct position 
     return rc == -ERR_LIMIT ? 0 : rc;
 }
 
+/* Only a request's coordinator can use the newer lists: handoff follows its own ring. */
+static int refuse_merge(struct coord *c, const struct asker *asker, const struct place *place,
+                        const struct msg_MERGE *m)
+{
+    if (asker->id != 0 && !asker->relay && !(m->flags & MERGE_HANDOFF))
+        coord_send_placement(c, asker, asker->id, place);
+    return -ERR_STALE;
+}
+
 /* Merge and queue the answer for when it is durable. */
 static int merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m)
 {
@@ -276,7 +285,7 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
     if (asker->relay && (rc = coord_remote_admit(c, &place)) != 0)
         return rc;
     if (m->hint.len == 0 && coord_is_outsider(c, &place, m->epoch))
-        return -ERR_STALE;
+        return refuse_merge(c, asker, &place, m);
     if (coord_standing(c, place.partition, &horizon_ms) == STANDING_AWAY)
         return -ERR_NOTWHOLE;
     rc = merge_in(c, place.partition, &place.pos, NULL, m->object, (m->flags & MAY_BE_DEAD) != 0,
@@ -306,9 +315,8 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
     coord_count(c, COORD_MERGE_NEWS, merged.news);
     if (asker->id == 0)
         return 0;
-    rc = coord_fence_write(c, &place, m);
-    if (rc != 0)
-        return rc;
+    if (coord_fence_write(c, &place, m) != 0)
+        return refuse_merge(c, asker, &place, m);
     /* An object that was there already may still be on its way to the disk. */
     struct ack ack = {.kind = ACK_MERGE, .asker = *asker, .lsn = c->last_lsn, .repair = m->repair};
 
@@ -345,6 +353,13 @@ void coord_serve_merge(struct coord *c, const struct asker *asker, const struct 
 
 /* ---- READ */
 
+static int refuse_read(struct coord *c, const struct asker *asker, const struct place *place,
+                       const struct msg_READ *m)
+{
+    coord_send_placement(c, asker, m->request, place);
+    return -ERR_STALE;
+}
+
 static int read_own(struct coord *c, const struct asker *asker, const struct msg_READ *m,
                     struct msg_READ_DONE *out)
 {
@@ -360,9 +375,8 @@ static int read_own(struct coord *c, const struct asker *asker, const struct msg
         coord_count(c, COORD_WRONG_WORKER, 1);
         return -ERR_STALE;
     }
-    rc = coord_fence_read(c, &place, m);
-    if (rc != 0)
-        return rc;
+    if (coord_fence_read(c, &place, m) != 0)
+        return refuse_read(c, asker, &place, m);
     standing = coord_standing(c, place.partition, &horizon_ms);
     if (standing == STANDING_AWAY)
         return -ERR_NOTWHOLE;
@@ -377,7 +391,7 @@ static int read_own(struct coord *c, const struct asker *asker, const struct msg
     rc = m->flags & READ_SUMMARY ? coord_cold_load_summary(c, &place, m->key, &object)
                                  : coord_cold_load(c, place.partition, &place.pos, m->key, &object);
     if (rc == -ERR_NOTFOUND && coord_is_outsider(c, &place, m->epoch))
-        return -ERR_STALE;
+        return refuse_read(c, asker, &place, m);
     if (rc == -ERR_NOTFOUND && standing == STANDING_MISSING && place.self < place.n)
         return -ERR_NOTWHOLE;
     if (rc == 0)

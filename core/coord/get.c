@@ -252,6 +252,16 @@ static void repair_stale(struct get *g, uint64_t now_us, struct get_actions *act
     }
 }
 
+static inline void set_answered(struct get *g)
+{
+    g->answered = true;
+    g->hedge_us = UINT64_MAX;
+    /* Repairs are on their way; from here on nobody waits for them. */
+    for (uint8_t i = 0; i < g->setup.count; i++)
+        if (g->state[i] == GET_TARGET_REPAIRING)
+            g->state[i] = GET_TARGET_HAVE;
+}
+
 static void answer(struct get *g, bool ok, const struct tally *t, struct get_actions *actions)
 {
     struct get_action *a = add(actions, GET_DO_REPLY, 0);
@@ -263,12 +273,7 @@ static void answer(struct get *g, bool ok, const struct tally *t, struct get_act
     a->need = ok || !primaries ? g->setup.r : g->setup.pr;
     a->got = ok || !primaries ? t->got : t->got_primaries;
     a->primaries = !ok && primaries;
-    g->answered = true;
-    g->hedge_us = UINT64_MAX;
-    /* Repairs are on their way; from here on nobody waits for them. */
-    for (uint8_t i = 0; i < g->setup.count; i++)
-        if (g->state[i] == GET_TARGET_REPAIRING)
-            g->state[i] = GET_TARGET_HAVE;
+    set_answered(g);
 }
 
 /* Is any answer still expected? */
@@ -481,6 +486,10 @@ void get_step(struct get *g, struct get_event event, uint64_t now_us, struct get
         break;
     case GET_ON_OWN_LOST:
         lose_own(g, now_us, actions);
+        break;
+    case GET_ON_REPLACED:
+        ASSERT(!g->answered);
+        set_answered(g);
         break;
     case GET_ON_TIME:
         pass_time(g, now_us, actions);

@@ -97,7 +97,8 @@ enum get_event_kind {
     GET_ON_FAIL,     /* target: cannot be sent to, refused, or its link broke */
     GET_ON_DAMAGED,  /* target: what it held is damaged; it counts as failed, and is repaired */
     GET_ON_TIME,     /* now >= get_due() */
-    GET_ON_OWN_LOST  /* the own object, of which only the summary was read, is damaged */
+    GET_ON_OWN_LOST, /* the own object, of which only the summary was read, is damaged */
+    GET_ON_REPLACED  /* another attempt gives the reply; this one goes on as after its own */
 };
 
 struct get_event {
@@ -146,6 +147,12 @@ static inline bool get_expects(const struct get *g, uint8_t target)
 {
     return !g->closed &&
            (g->state[target] == GET_TARGET_ASKED || g->state[target] == GET_TARGET_FETCHING);
+}
+
+/* As put_await_ring(). */
+static inline void get_await_ring(struct get *g)
+{
+    g->patience_us = g->setup.deadline_us;
 }
 
 /* Has a primary, the coordinator included, said what it holds? */

@@ -237,16 +237,6 @@ static void close_it(struct put *p, struct put_actions *actions)
     p->closed = true;
 }
 
-/* An old primary that knows that the ring change is complete accepts only objects with a hint. */
-static uint8_t hint_of_retry(const struct put *p, uint8_t target)
-{
-    uint32_t next = p->setup.next_list;
-
-    if (target >= p->setup.primaries || next == 0 || (next >> target & 1) != 0)
-        return p->holds_for[target];
-    return (uint8_t)__builtin_ctz(next);
-}
-
 /* Too few are left. Is it worth trying those who failed once more, later? */
 static bool try_later(struct put *p, uint64_t now_us)
 {
@@ -255,10 +245,8 @@ static bool try_later(struct put *p, uint64_t now_us)
 
     if (p->again_us != UINT64_MAX)
         return true;
-    for (uint8_t i = 0; i < p->setup.count; i++) {
+    for (uint8_t i = 0; i < p->setup.count; i++)
         failed |= p->state[i] == PUT_TARGET_FAILED;
-        differs |= p->state[i] == PUT_TARGET_FAILED && hint_of_retry(p, i) != p->holds_for[i];
-    }
     if (!failed || (now_us + p->setup.again_us >= p->patience_us && !differs))
         return false;
     p->again_us = now_us + p->setup.again_us;
@@ -273,7 +261,7 @@ static void try_again(struct put *p, uint64_t now_us, struct put_actions *action
         if (p->state[i] != PUT_TARGET_FAILED)
             continue;
         p->state[i] = PUT_TARGET_IDLE;
-        send_to(p, i, hint_of_retry(p, i), now_us, actions);
+        send_to(p, i, p->holds_for[i], now_us, actions);
     }
 }
 
@@ -418,6 +406,10 @@ void put_step(struct put *p, struct put_event event, uint64_t now_us, struct put
         pass_time(p, now_us, actions);
         if (now_us >= p->again_us && !p->answered)
             try_again(p, now_us, actions);
+        break;
+    case PUT_ON_REPLACED:
+        ASSERT(!p->answered && !p->delayed);
+        p->answered = true;
         break;
     }
     check(p, now_us, actions);

@@ -54,10 +54,8 @@ struct put_setup {
     uint32_t
         also; /* bits of those of a second list, in which also_w and also_pw are wanted; or 0 */
     uint8_t also_w, also_pw;
-    uint32_t
-        next_list;     /* `counted` or `also`: the one that outlasts the change; 0 without `also` */
-    uint32_t suspects; /* bits of indices silent lately: sent to, but not waited for */
-    uint32_t avoided;  /* degraded: not awaited beyond the quorum */
+    uint32_t suspects;   /* bits of indices silent lately: sent to, but not waited for */
+    uint32_t avoided;    /* degraded: not awaited beyond the quorum */
     uint64_t replica_us; /* silence after which a replica is late */
     uint64_t again_us; /* too few are left to make W: those who could not be reached are tried again
                             after so long, ... */
@@ -90,7 +88,8 @@ enum put_event_kind {
     PUT_ON_DURABLE, /* the own copy is on disk */
     PUT_ON_ACK,     /* target: its copy is on disk */
     PUT_ON_FAIL,    /* target: cannot be sent to, refused, or its link broke */
-    PUT_ON_TIME     /* now >= put_due() */
+    PUT_ON_TIME,    /* now >= put_due() */
+    PUT_ON_REPLACED /* another attempt gives the reply; this one goes on as after its own */
 };
 
 struct put_event {
@@ -136,6 +135,12 @@ bool put_can_spare(const struct put *p, uint8_t target, uint32_t unreachable);
 
 /* Before its PUT_ON_FAIL: the target can acknowledge only after it has pulled pages. It is tried again until the deadline. */
 void put_await_pull(struct put *p, uint8_t target);
+
+/* Before its PUT_ON_FAIL: a target has a newer ring. Failed targets are tried again until the deadline. */
+static inline void put_await_ring(struct put *p)
+{
+    p->patience_us = p->setup.deadline_us;
+}
 
 /* When PUT_ON_TIME is due, UINT64_MAX for never. */
 uint64_t put_due(const struct put *p);

@@ -67,6 +67,9 @@ SURE_SKIPPED 150 --ring : node .* reads a list in which only .* of .* have write
 JOINT_COUNTS_OLD 150 --ring : node .* reads a list in which only .* of .* have write
 NEW_MEMBER_NOT_WRITTEN 150 --ring : node .* reads a list in which only .* of .* have write
 NO_FENCE 150 --ring : node .* reads a list in which only .* of .* have write
+OLDER_RING_KEPT 40 --lagging : request .* failed with NOQUORUM .* although
+PLACEMENT_IGNORED 40 --lagging : request .* failed with NOQUORUM .* although
+REPEAT_COUNTS_REFUSALS 40 --lagging : was acknowledged with .* durable copies instead of|reads a list in which only
 GUARD_SKIPPED rare --ring : reads a list in which only|a strict read does not see
 LOSER_STAYS 60 --ring : nodes do not agree on one ring with no change under way
 GIVEN_TO_ONE 60 --ring : node .* drops what node .* does not have

@@ -25,9 +25,6 @@
     X(STALLED_PULL, "failed requests", "a pull of their key had lost a message")                   \
     X(LOST_MESSAGE, "failed requests", "a message about their key was lost meanwhile")             \
     X(RING_CHANGE, "failed requests", "a ring change needed an owner that could not serve")        \
-    X(OVERTAKEN_RING, "failed requests", "another ring change had replaced the one in progress")   \
-    X(REMOVED_NODE, "failed requests", "a replaced or removed node heard of a phase late")         \
-    X(OLDER_RING, "failed requests", "a fallback had a newer ring than the coordinator")           \
     X(AT_LIMIT, "failed requests", "a queue was full, or the key had too many siblings")           \
     X(FUTURE_HINT, "stalled handoffs", "the data has arrived, but its hint is from a clock ahead") \
     X(UNSYNCED_HINT, "delivered hints", "acknowledged before a sync, and lost in a power cut")     \

@@ -163,6 +163,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
         printf(" --scene %s", b->options.scene);
     if (b->options.ring)
         printf(" --ring");
+    if (b->options.lagging)
+        printf(" --lagging");
     if (b->relaxed)
         printf(" --relaxed");
     if (b->followers)
@@ -304,6 +306,7 @@ static void usage(FILE *out)
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
         "those with DW, which have to survive every power cut;\n"
+        "--lagging is --ring with nodes that often hear of a change late, and few other faults;\n"
         "--relaxed is --mergeable with commands inside scripts, and with conditional writes;\n"
         "--archives is --groups with incremental backups;\n"
         "--protocol N holds the groups at that version of core/protocol.h, from 8 on;\n"
@@ -357,21 +360,35 @@ static int report(const struct batch *b, bool trace)
 
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'}, {"bug", required_argument, NULL, 'b'},
-        {"jobs", required_argument, NULL, 'j'},  {"nodes", required_argument, NULL, 'n'},
-        {"ops", required_argument, NULL, 'o'},   {"until-failure", no_argument, NULL, 'u'},
-        {"trace", no_argument, NULL, 't'},       {"ring", no_argument, NULL, 'r'},
-        {"repair", no_argument, NULL, 'e'},      {"early", no_argument, NULL, 'E'},
-        {"cold", no_argument, NULL, 'c'},        {"log", no_argument, NULL, 'l'},
-        {"list-bugs", no_argument, NULL, 'L'},   {"check-replay", no_argument, NULL, 'R'},
-        {"groups", no_argument, NULL, 'g'},      {"shards", no_argument, NULL, 'S'},
-        {"mergeable", no_argument, NULL, 'm'},   {"datacenters", no_argument, NULL, 'd'},
-        {"scene", required_argument, NULL, 'N'}, {"placement", no_argument, NULL, 'P'},
-        {"followers", no_argument, NULL, 'F'},   {"splits", no_argument, NULL, 'p'},
-        {"archives", no_argument, NULL, 'A'},    {"protocol", required_argument, NULL, 'v'},
-        {"relaxed", no_argument, NULL, 'x'},     {"strings", no_argument, NULL, 'K'},
-        {"help", no_argument, NULL, 'h'},        {NULL, 0, NULL, 0}};
+    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
+                                            {"bug", required_argument, NULL, 'b'},
+                                            {"jobs", required_argument, NULL, 'j'},
+                                            {"nodes", required_argument, NULL, 'n'},
+                                            {"ops", required_argument, NULL, 'o'},
+                                            {"until-failure", no_argument, NULL, 'u'},
+                                            {"trace", no_argument, NULL, 't'},
+                                            {"ring", no_argument, NULL, 'r'},
+                                            {"repair", no_argument, NULL, 'e'},
+                                            {"early", no_argument, NULL, 'E'},
+                                            {"cold", no_argument, NULL, 'c'},
+                                            {"log", no_argument, NULL, 'l'},
+                                            {"list-bugs", no_argument, NULL, 'L'},
+                                            {"check-replay", no_argument, NULL, 'R'},
+                                            {"groups", no_argument, NULL, 'g'},
+                                            {"shards", no_argument, NULL, 'S'},
+                                            {"mergeable", no_argument, NULL, 'm'},
+                                            {"datacenters", no_argument, NULL, 'd'},
+                                            {"scene", required_argument, NULL, 'N'},
+                                            {"placement", no_argument, NULL, 'P'},
+                                            {"followers", no_argument, NULL, 'F'},
+                                            {"splits", no_argument, NULL, 'p'},
+                                            {"archives", no_argument, NULL, 'A'},
+                                            {"protocol", required_argument, NULL, 'v'},
+                                            {"relaxed", no_argument, NULL, 'x'},
+                                            {"strings", no_argument, NULL, 'K'},
+                                            {"lagging", no_argument, NULL, 'G'},
+                                            {"help", no_argument, NULL, 'h'},
+                                            {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -405,7 +422,7 @@ int main(int argc, char **argv)
             b.options.nodes = (unsigned)atoi(optarg);
         else if (c == 'o')
             b.options.ops = (unsigned)atoi(optarg);
-        else if (c == 'r')
+        else if (c == 'r' || c == 'G')
             b.options.ring = true;
         else if (c == 'e')
             b.options.repair = true;
@@ -425,6 +442,7 @@ int main(int argc, char **argv)
             usage(c == 'h' ? stdout : stderr);
             return c == 'h' ? 0 : 2;
         }
+        b.options.lagging |= c == 'G';
         b.relaxed |= c == 'x';
         b.shards |= c == 'S';
         b.archives |= c == 'A';

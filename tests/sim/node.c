@@ -837,8 +837,6 @@ void node_gossip(struct sim *s, unsigned about, enum member_state state)
 
         if (n == about || known == state || known == MEMBER_LEFT)
             continue;
-        if (known == MEMBER_FAULTY)
-            s->node[about].faulty_until = s->now;
         node->view.members[about].state = (uint8_t)state;
         node->view.version++;
         node_publish(s, n);

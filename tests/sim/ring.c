@@ -154,9 +154,6 @@ static void adopt(struct sim *s, unsigned n, const struct doc *d)
 {
     struct ring_view *v = view_of(s, n);
 
-    for (unsigned p = 0; p < partitions(s); p++)
-        if (s->node[n].index.other[p].count > 0 && d->epoch != v->epoch + 1)
-            s->overtaken_at[p] = s->now;
     v->epoch = d->epoch;
     v->proposer = d->proposer;
     for (unsigned m = 0; m < s->nodes; m++) {
@@ -591,8 +588,8 @@ static uint32_t swap_nodes(struct sim *s, const struct ring_view *v, struct ring
 {
     const struct quorum_rule *strict = &s->rule[1];
     /* A single replaced node is not awaited, so the quorums must do without it. */
-    bool forces =
-        !s->rivals && strict->r >= 2 && strict->w >= 2 && s->rule[0].w >= 2 && sim_percent(s, 70);
+    bool forces = !s->rivals && strict->r >= 2 && strict->w >= 2 && s->rule[0].w >= 2 &&
+                  (sim_percent(s, 70) || s->options.lagging);
     unsigned first = any_node(s), spares = 0;
     uint32_t count = 0;
 
@@ -601,6 +598,8 @@ static uint32_t swap_nodes(struct sim *s, const struct ring_view *v, struct ring
             continue;
         list[count++] = change_of(v, RING_WEIGHT, n, 100);
         spares++;
+        if (s->options.lagging) /* a change waits for its replaced nodes if they are several */
+            break;
     }
     for (unsigned i = 0; i < s->nodes && spares > 0; i++) {
         if (!is_member(v, (first + i) % s->nodes))
@@ -704,6 +703,20 @@ static void administer(struct sim *s, const struct event *e)
 
 /* ---- The run. */
 
+/* Either plans overtake each other, or one replaces running nodes. Most runs have no other fault. */
+static void set_up_lagging(struct sim *s, struct rand *r, unsigned n)
+{
+    s->aimed = rand_below(r, 100) < 75;
+    s->calm = s->aimed && !s->repair; /* a new replica answers no read until it is in sync */
+    s->rivals = rand_below(r, 100) < 50;
+    s->ring->swaps = !s->rivals;
+    s->ring->aims = false;
+    s->ring->changes = s->rivals ? 20 : 2;
+    s->rule[0].w = s->rule[2].w = (uint8_t)(n / 2 + 1);
+    s->rule[1].r = s->rule[1].w = (uint8_t)(n / 2 + 1);
+    s->think_us += MS(40);
+}
+
 void ring_set_up(struct sim *s, unsigned n)
 {
     struct rand r;
@@ -733,6 +746,8 @@ void ring_set_up(struct sim *s, unsigned n)
     if (rand_below(&r, 100) < 50)
         s->rule[1].r = s->rule[1].w = (uint8_t)(n / 2 + 1);
     s->ring->swaps = rand_below(&r, 100) < 25;
+    if (s->options.lagging)
+        set_up_lagging(s, &r, n);
     if (s->ring->swaps && s->options.nodes == 0) {
         s->nodes = SIM_RING_NODES;
         s->spares = n > 3 ? SIM_RING_NODES - n : 2 + (unsigned)rand_below(&r, 3);

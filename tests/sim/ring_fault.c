@@ -28,20 +28,38 @@ static void go_deaf(struct sim *s, unsigned n, uint64_t duration)
 /* ---- A node that hears of everything late, though what it says itself gets through: the others go on with the
  * change while it does not. */
 
+static void be_late(struct sim *s, unsigned n, uint64_t duration)
+{
+    s->ring->late_until[n] = s->now + duration;
+    sim_trace(s, "late", n, s->ring->late_from[n], s->ring->late_until[n]);
+}
+
 void ring_fault_phase(struct sim *s, unsigned n, uint8_t phase)
 {
     struct ring_sim *r = s->ring;
 
     if (!s->chaos || r->late_from[n] == 0 || phase < r->late_from[n])
         return;
+    be_late(s, n, sim_range(s, MS(50), s->options.lagging ? SEC(6) : MS(1500)));
     r->late_from[n] = 0;
-    r->late_until[n] = s->now + sim_range(s, MS(50), MS(1500));
-    sim_trace(s, "late", n, phase, r->late_until[n]);
 }
 
 static void fall_behind(struct sim *s, unsigned n)
 {
     s->ring->late_from[n] = (uint8_t)sim_range(s, RING_MOVING, RING_SWITCHED);
+}
+
+/* Often for longer than a request may take. */
+static void delay_gossip(struct sim *s, const struct event *e)
+{
+    unsigned n = (unsigned)rand_below(sim_rand(s), s->nodes);
+
+    (void)e;
+    if (!s->chaos)
+        return;
+    sim_after(s, sim_range(s, MS(100), SEC(3)), delay_gossip, NULL, 0, 0);
+    if (s->ring->late_until[n] <= s->now)
+        be_late(s, n, sim_range(s, MS(200), SEC(2)));
 }
 
 /* ---- What a change depends on. */
@@ -150,6 +168,13 @@ void ring_fault_swap(struct sim *s, uint32_t replaced)
     uint32_t island = replaced & ~(1u << rand_below(sim_rand(s), s->nodes));
     uint64_t duration = sim_range(s, SEC(1), SEC(6));
 
+    /* The change does not wait for a node that it removes by force, so that one falls furthest behind. */
+    for (unsigned n = 0; s->options.lagging && n < s->nodes; n++) {
+        if (!(replaced >> n & 1))
+            continue;
+        s->ring->late_from[n] = (uint8_t)sim_range(s, RING_MOVING, RING_GUARDED);
+        ring_fault_phase(s, n, RING_MOVING);
+    }
     for (unsigned n = 0; s->ring->aims && n < s->nodes; n++) {
         if (!(island >> n & 1))
             continue;
@@ -181,6 +206,8 @@ static void deafen(struct sim *s, const struct event *e)
 
 void ring_fault_start(struct sim *s)
 {
+    if (s->options.lagging && s->rivals)
+        sim_after(s, SEC(1), delay_gossip, NULL, 0, 0);
     if (!s->aimed)
         sim_after(s, sim_range(s, MS(10), 2 * s->ring->admin_us), deafen, NULL, 0, 0);
 }

@@ -286,7 +286,6 @@ struct node {
     uint64_t frozen_until; /* events for it wait until then */
     uint64_t thawed_at;
     uint64_t trouble_at;   /* when anything last happened to it */
-    uint64_t faulty_until; /* when others last ceased to take it for failed */
     bool unnoticed;        /* restored from a backup in a way that its own files do not tell */
     uint64_t slow_us;      /* added to what it sends, receives and syncs */
     uint64_t slow_sync_us; /* at most so much is added to its syncs alone */
@@ -734,6 +733,7 @@ struct sim_options {
     bool log;
     bool repair;       /* anti-entropy in every run */
     bool ring;         /* the ring changes in any case */
+    bool lagging;      /* and nodes often hear of that late */
     const char *scene; /* of a scenes.c: run nothing else */
     bool cold;         /* requests wait for pages that are not in memory */
     bool early; /* writes are acknowledged when the kernel has them, and synced once a second */
@@ -779,10 +779,9 @@ struct sim {
     bool forgetful; /* a crash or a damaged disk may have cost hints that were owed */
     uint64_t fault_gap_us;
     unsigned fault_total, fault_weight[SIM_FAULTS];
-    uint32_t amnesiacs;                    /* bit per node: may lose its disk */
-    struct ring_sim *ring;                 /* NULL: the ring does not change */
-    uint64_t moved_at[SIM_PARTITIONS];     /* when a node last changed its lists of the partition */
-    uint64_t overtaken_at[SIM_PARTITIONS]; /* when a node last left its move for a later change */
+    uint32_t amnesiacs;                /* bit per node: may lose its disk */
+    struct ring_sim *ring;             /* NULL: the ring does not change */
+    uint64_t moved_at[SIM_PARTITIONS]; /* when a node last changed its lists of the partition */
     uint64_t owned_at[SIM_PARTITIONS][SIM_NODES]; /* when a list that had this primary last ended */
     struct dcs *dcs;                              /* NULL: there is one data centre */
     bool aimed;         /* nothing breaks but what a change of the ring depends on */

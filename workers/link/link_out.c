@@ -517,6 +517,8 @@ static uint8_t known_since(const struct msg *m)
         return PROTOCOL_PAGED_COLLECTIONS;
     if (m->kind == MSG_GET_AFTER)
         return PROTOCOL_DATACENTERS;
+    if (m->kind == MSG_PLACEMENT)
+        return PROTOCOL_PLACEMENT_REPLIES;
     return m->kind == MSG_SHOW || m->kind == MSG_SHOWN ? PROTOCOL_SHOW : 0;
 }
 
@@ -524,7 +526,8 @@ static uint8_t known_since(const struct msg *m)
 static bool is_answer(const struct msg *m)
 {
     return m->kind == MSG_PUT_DONE || m->kind == MSG_GET_DONE || m->kind == MSG_MERGED ||
-           m->kind == MSG_READ_DONE || m->kind == MSG_QUERY_DONE || m->kind == MSG_PAGES;
+           m->kind == MSG_READ_DONE || m->kind == MSG_QUERY_DONE || m->kind == MSG_PAGES ||
+           m->kind == MSG_PLACEMENT;
 }
 
 static bool is_request(const struct msg *m)

@@ -3,13 +3,11 @@
 #include "tests/sim/sim.h"
 
 #include "base/err.h"
-#include "base/number.h"
 #include "core/object/object_codec.h"
 #include "core/object/object_patch.h"
 #include "tests/sim/excuse.h"
 #include "tests/sim/mergeable/history.h"
 #include "tests/sim/pages.h"
-#include "tests/sim/ring.h"
 
 /* Nodes that can have served a request all the time: they and everything between them were well, and
  * whoever is not among them was known to be down. 0 if that cannot be said. */
@@ -116,24 +114,7 @@ static uint32_t owners_in(const struct sim *s, unsigned node, const struct ring_
     return owners;
 }
 
-/* Has the change gone on while others took the node for failed, and has the node yet to hear of that? */
-static bool is_left_behind(const struct sim *s, unsigned node, unsigned p)
-{
-    const struct ring_view *own = &s->node[node].view;
-
-    if (s->ring == NULL || s->node[node].faulty_until <= s->ring->node[node].phase_since[p])
-        return false;
-    for (const struct node *n = s->node; n < s->node + s->nodes; n++) {
-        int order = ring_compare(&n->view, own);
-
-        if (order > 0 || (order == 0 && n->view.phase[p] > own->phase[p] + 1))
-            return true;
-    }
-    return false;
-}
-
-/* Is an old or a new owner of the key unable to serve the request? Nodes may differ in who the owners are. A change goes
- * on without an owner that is believed to be down, and then fences its requests. */
+/* Is an old or a new owner of the key unable to serve the request? Nodes may differ in who the owners are. */
 static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t well)
 {
     unsigned p = s->key[r->key].partition;
@@ -147,65 +128,9 @@ static bool lacks_owner(const struct sim *s, const struct request *r, uint32_t w
                       owners_in(s, n, &s->node[n].index.other[p]);
     }
     for (unsigned n = 0; n < s->nodes; n++)
-        if (owners >> n & 1 && !(well >> n & 1 && answers(s, n, r) && is_asked(s, n, r, false) &&
-                                 !is_left_behind(s, n, p)))
+        if (owners >> n & 1 && !(well >> n & 1 && answers(s, n, r) && is_asked(s, n, r, false)))
             return true;
     return false;
-}
-
-/* A change waits for no node that it replaces or force-removes. If one still runs and hears of a phase late, the
- * replicas refuse its requests. */
-static bool has_met_lagging_removed_node(const struct sim *s, const struct request *r)
-{
-    unsigned p = s->key[r->key].partition;
-
-    for (unsigned n = 0; n < s->nodes && s->ring != NULL; n++) {
-        const struct ring_view *own = &s->node[n].view;
-        bool lags = s->ring->node[n].phase_since[p] >= r->accepted_at;
-        uint32_t coordinators = 1u << r->node | owners_in(s, n, &s->node[n].index.walk[p]) |
-                                owners_in(s, n, &s->node[n].index.other[p]);
-
-        if (own->members[n].going != MEMBER_GONE || (coordinators >> n & 1) == 0)
-            continue;
-        for (const struct node *o = s->node; o < s->node + s->nodes; o++)
-            lags |= ring_compare(&o->view, own) > 0 || o->view.phase[p] > own->phase[p] + 1;
-        if (lags)
-            return true;
-    }
-    return false;
-}
-
-/* Has a node moved the partition by a ring change that a later or a concurrent one has replaced elsewhere? */
-static bool has_met_overtaken_change(const struct sim *s, const struct request *r, uint32_t well)
-{
-    unsigned p = s->key[r->key].partition;
-
-    for (unsigned a = 0; a < s->nodes; a++) {
-        const struct ring_view *old = &s->node[a].view;
-
-        for (unsigned b = 0; b < s->nodes && well >> a & 1; b++)
-            if (well >> b & 1 && !node_is_remote(s, a, b) && s->node[a].index.other[p].count > 0 &&
-                ring_compare(&s->node[b].view, old) > 0 && s->node[b].view.epoch != old->epoch + 1)
-                return true;
-    }
-    return s->overtaken_at[p] >= r->accepted_at;
-}
-
-/* A fallback without the key refuses a coordinator with an older ring, in which it may be an owner (docs/consistency.md). */
-static bool has_newer_fallback(const struct sim *s, const struct request *r, uint32_t well)
-{
-    uint64_t oldest = UINT64_MAX, newest = 0;
-
-    for (unsigned n = 0; n < s->nodes; n++) {
-        const struct node *node = &s->node[n];
-
-        if ((well >> n & 1) == 0)
-            continue;
-        oldest = min_u64(oldest, node->view.epoch);
-        if (!ring_keeps(&node->index, s->key[r->key].partition, node->view.self))
-            newest = max_u64(newest, node->view.epoch);
-    }
-    return newest > oldest && (!r->is_write || reads_first(s, r));
 }
 
 void oracle_failed(struct sim *s, const struct request *r, const struct coord_reply *reply)
@@ -240,10 +165,6 @@ void oracle_failed(struct sim *s, const struct request *r, const struct coord_re
         !excuse_if(EXCUSE_LOST_MESSAGE, s->net.lost_at[r->key] >= r->accepted_at) &&
         !excuse_if(EXCUSE_STALLED_PULL, pages_pull_stalled_since(s, r->key, r->accepted_at)) &&
         !excuse_if(EXCUSE_RING_CHANGE, has_met_ring_change(s, r) && lacks_owner(s, r, well)) &&
-        !excuse_if(EXCUSE_OVERTAKEN_RING, has_met_overtaken_change(s, r, well)) &&
-        !excuse_if(EXCUSE_REMOVED_NODE,
-                   has_met_ring_change(s, r) && has_met_lagging_removed_node(s, r)) &&
-        !excuse_if(EXCUSE_OLDER_RING, has_newer_fallback(s, r, well)) &&
         !excuse_if(EXCUSE_LOST_PAGE, damaged > 0 && damaged == primaries))
         sim_fail(s,
                  "%s: request %u failed with %s (need %u got %u) although %u nodes, %u of them "

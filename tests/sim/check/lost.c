@@ -95,6 +95,7 @@ static unsigned key_of_message(const struct sim *s, const struct worker *to, con
         ANSWER(MERGED)
         ANSWER(READ_DONE)
         ANSWER(QUERY_DONE)
+        ANSWER(PLACEMENT)
 #undef ANSWER
     case MSG_FETCH_PAGES:
         return disk_row_at(s, (const struct position *)m->u.FETCH_PAGES.position.data);

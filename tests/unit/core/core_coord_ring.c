@@ -49,6 +49,7 @@ static struct kit *changing(struct quorum_rule rule)
         }
     }
     all_know(k, RING_MOVING);
+    k->drops_placements = true; /* so that a fence shows as a failed request */
     return k;
 }
 
@@ -285,7 +286,7 @@ static void test_a_complete_change_and_the_moment_before_understand_each_other(v
     end(k);
 }
 
-static void test_an_old_owner_that_has_completed_still_counts_for_a_joint_write(void **state)
+static void test_a_joint_write_succeeds_beside_an_old_owner_that_has_completed(void **state)
 {
     const struct quorum_rule rules[] = {
         strict, {.n = 3, .r = 1, .w = 3}, {.n = 3, .r = 2, .w = 3, .pw = 3, .sloppy = true}};
@@ -297,13 +298,14 @@ static void test_an_old_owner_that_has_completed_still_counts_for_a_joint_write(
 
         k->conf.patience_ms = run % 2 == 0 ? 500 : 0;
         coord_set_conf(kit_node(k, 0, 0)->coord, &k->conf);
+        k->drops_placements = false;
         all_know(k, RING_CLOSED);
         has_completed(k, OLD);
         if (rules[i].w == 2)
             kit_down_member(k, 1);
         assert_int_equal(do_put(k, 0, "a"), 0);
-        assert_true(has_it(k, NEW) && has_it(k, OLD));
-        assert_int_equal(kit_node(k, OLD, 0)->hint_count, 1);
+        assert_true(has_it(k, NEW));
+        assert_int_equal(k->events[COORD_REPEATED], 1);
         end(k);
     }
 }
@@ -377,7 +379,7 @@ int main(void)
         cmocka_unit_test(test_a_list_of_the_first_two_is_fenced_though_all_three_stay),
         cmocka_unit_test(test_replicas_that_have_closed_do_not_let_an_old_read_count),
         cmocka_unit_test(test_a_complete_change_and_the_moment_before_understand_each_other),
-        cmocka_unit_test(test_an_old_owner_that_has_completed_still_counts_for_a_joint_write),
+        cmocka_unit_test(test_a_joint_write_succeeds_beside_an_old_owner_that_has_completed),
         cmocka_unit_test(test_sloppy_quorums_are_not_fenced),
         cmocka_unit_test(test_a_node_that_is_no_replica_any_more_neither_keeps_nor_knows_nothing),
         cmocka_unit_test(test_in_a_sloppy_quorum_new_members_stand_in_for_old_ones),

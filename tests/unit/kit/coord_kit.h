@@ -84,6 +84,7 @@ struct kit {
     struct kit_node nodes[KIT_MEMBERS][KIT_WORKERS];
     bool cut[KIT_MEMBERS][KIT_MEMBERS]; /* messages from, to are lost, unnoticed */
     bool believed_gone[KIT_MEMBERS];    /* by all others, though it may be there */
+    bool drops_placements;              /* as links before PROTOCOL_PLACEMENT_REPLIES do */
     struct kit_message messages[KIT_MESSAGES];
     uint32_t message_count;
     struct kit_reply *replies; /* by token */
@@ -152,7 +153,7 @@ static inline int kit_send(void *arg, uint16_t member, uint16_t worker, const st
     if (!k->nodes[member][worker].up && !(k->nodes[member][worker].awaited && member == n->member))
         return -ERR_UNAVAILABLE;
     ASSERT(member != n->member || worker != n->worker);
-    if (k->cut[n->member][member])
+    if (k->cut[n->member][member] || (k->drops_placements && m->kind == MSG_PLACEMENT))
         return 0;
     ASSERT(k->message_count < KIT_MESSAGES);
     struct kit_message *to = &k->messages[k->message_count++];
