@@ -80,7 +80,7 @@ TAKEN_FROM_OPEN 40 --repair : node .* agrees with node .* as of a time when that
 EXCUSED_COUNTS 150 --ring : node .* reads a list in which only .* of .* have write
 KEPT_NOT_SURE rare --ring : reads a list in which only|a strict read does not see
 EXCUSED_TOO_MANY 300 --ring : node .* reads a list in which only .* of .* have write
-ENTRUSTED_WITHOUT_HINT 60@100 --ring : node .* removes its hint for node .*, which does not have the object
+ENTRUSTED_WITHOUT_HINT 300 --lagging : node .* removes its hint for node .*, which does not have the object
 AGREED_WITH_GIVER 6 --scene former-owner : node .* agrees with node .*, which does not have what it has
 SHORT_LISTS_IGNORED rare --ring : reads a list in which only|a strict read does not see
 YOUNGER_IS_DEAD 6 --repair : node .* drops as dead what nobody has deleted
