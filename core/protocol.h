@@ -196,6 +196,10 @@
 #define PROTOCOL_KEY_COUNTS 10
 /* The first version in which a replica tells an outdated coordinator its preference lists. */
 #define PROTOCOL_PLACEMENT_REPLIES 10
+/* The first version in which a restarted node vouches for single databases. */
+#define PROTOCOL_CHECKED_DATABASES 10
+/* The first version in which a journal records its segments, and a node reports lost data. */
+#define PROTOCOL_MISSING_FILES 10
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "store/fs/data_loss.h"
 #include "store/fs/file.h"
 #include "store/fs/suspect.h"
 #include "store/journal/journal_file.h"
@@ -276,7 +277,7 @@ static int move_to_quarantine(struct store *s, uint32_t worker, const char *path
 static int remove_segments(struct store *s, const char *dir, uint32_t worker,
                            struct journal_replay *r)
 {
-    int err = 0;
+    int err = journal_manifest_remove(dir, &r->manifest);
 
     for (uint32_t i = 0; err == 0 && i < r->segment_count; i++) {
         char path[FILE_PATH];
@@ -364,12 +365,16 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
     if (err == 0 && r->next_lsn <= s->known.lsn) {
         log_error("journal of worker %u: records %" PRIu64 " to %" PRIu64 " are missing", worker,
                   r->next_lsn, s->known.lsn);
+        r->lost_unknown = true;
         r->damaged++;
     }
-    if (err == 0 && r->damaged == 0 && r->segment_count == 0)
+    /* On a full disk, a journal may have released its last segment. Its manifest then needs none. */
+    if (err == 0 && r->damaged == 0 && r->segment_count == 0 && !r->manifest.exists)
         had = had_vnodes(s, worker);
     if (had < 0)
         err = had;
+    if (err == 0 && (had > 0 || r->lost_unknown || r->skipped > r->corrected))
+        data_loss_note(s->data_dir, s->conf.runtime_dir);
     if (err == 0 && r->damaged > 0) {
         s->stats.corrupt_records += r->damaged;
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
@@ -437,6 +442,7 @@ static int renew_vnodes_without_journal(struct store *s)
             err = 0; /* it takes a new id when it is opened, if it is there */
         } else if (err == 0 && worker != VNODE_NO_WORKER) {
             log_error("the journal of worker %" PRIu32 " is gone", worker);
+            data_loss_note(s->data_dir, s->conf.runtime_dir);
             err = renew_vnodes_of(s, worker, VNODE_RENEW, false);
             if (err == 0)
                 err = disown_vnodes_of(s, worker);

@@ -76,6 +76,7 @@ int engine_init(struct store *s, const struct store_conf *conf)
         snprintf(s->boot_id, sizeof s->boot_id, "%s", conf->boot_id);
     s->vnode_conf = (struct vnode_conf){
         .data_dir = s->data_dir,
+        .runtime_dir = conf->runtime_dir,
         .worker = conf->worker,
         .q_bits = conf->q_bits,
         .pool = &s->pool,
@@ -166,17 +167,20 @@ static int start_threads(struct store *s, const struct journal_replay *r,
     err = journal_open(&s->journal, &journal);
     for (uint32_t i = 0; err == 0 && i < r->segment_count; i++) {
         const struct journal_segment *segment = &r->segments[i];
-        char path[FILE_PATH];
 
-        if (segment->unused) {
-            journal_file_path(path, s->journal_dir, segment->sequence);
-            unlink(path);
-        } else {
+        if (!segment->unused)
             err = journal_adopt(s->journal, segment->sequence, segment->last_lsn, segment->bytes);
-        }
     }
     if (err != 0)
         return err;
+    journal_adopt_manifest(s->journal, r->manifest);
+    for (uint32_t i = 0; i < r->segment_count; i++) {
+        char path[FILE_PATH];
+
+        journal_file_path(path, s->journal_dir, r->segments[i].sequence);
+        if (r->segments[i].unused)
+            unlink(path);
+    }
     flusher_set_journal(s->flusher, s->journal);
     flusher_need_prepare(s->flusher);
     return 0;
@@ -363,6 +367,8 @@ void store_set_protocol(struct store *s, uint8_t protocol)
 {
     s->protocol = protocol;
     journal_allow_commit_log(s->journal, protocol >= PROTOCOL_COMMIT_LOG);
+    if (protocol >= PROTOCOL_MISSING_FILES)
+        journal_allow_manifest(s->journal);
 }
 
 struct commit_area *store_commit_area(const struct store *s)

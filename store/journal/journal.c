@@ -448,6 +448,7 @@ int journal_open(struct journal **out, const struct journal_conf *conf)
     j->have_reserve = file_size(j->reserve_path) == j->reserve_bytes;
     j->marked = true; /* nothing to mark yet */
     pthread_mutex_init(&j->lock, NULL);
+    pthread_mutex_init(&j->manifest.lock, NULL);
     pthread_condattr_init(&attr);
     pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
     pthread_cond_init(&j->wake, &attr);
@@ -495,6 +496,7 @@ void journal_close(struct journal *j, bool clean)
     drop_next(j);
     journal_file_unclaim(j->dir);
     pthread_mutex_destroy(&j->lock);
+    pthread_mutex_destroy(&j->manifest.lock);
     pthread_cond_destroy(&j->wake);
     pthread_cond_destroy(&j->synced);
     free(j->batch.data);

@@ -13,6 +13,7 @@
 #include "base/slice.h"
 #include "store/commit/commit_client.h"
 #include "store/journal/journal_format.h"
+#include "store/journal/journal_manifest.h"
 
 struct journal;
 
@@ -54,6 +55,13 @@ void journal_close(struct journal *j, bool clean);
 /* A segment from an earlier run (path is made from the sequence): released like the others when
  * nothing up to last_lsn is needed. */
 int journal_adopt(struct journal *j, uint64_t sequence, uint64_t last_lsn, uint64_t bytes);
+
+/* Continue the manifest that the replay has found, if any. Call it after the last journal_adopt(), and before the first append or
+ * journal_prepare(). Afterwards the segments that were not adopted may be deleted. Blocks. */
+void journal_adopt_manifest(struct journal *j, struct journal_manifest found);
+
+/* Keep a manifest from the next journal_prepare() on. */
+void journal_allow_manifest(struct journal *j);
 
 /* For whom there is how much room on a full disk. */
 enum journal_use {

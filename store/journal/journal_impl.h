@@ -65,6 +65,11 @@ struct journal_share {
 
 struct journal {
     struct journal_share share;
+    struct {
+        _Atomic bool enabled, is_unsynced;
+        pthread_mutex_t lock; /* guards `stored`; it is taken before the journal's lock */
+        struct journal_manifest stored;
+    } manifest;
     struct journal_conf conf;
     char dir[FILE_PATH];
     struct journal_guard guard;
@@ -139,6 +144,8 @@ bool journal_has_next(const struct journal *j);
 
 /* Note a segment that is no longer written but still needed. With the lock held. */
 int journal_retain(struct journal *j, uint64_t sequence, uint64_t last_lsn, uint64_t bytes);
+/* Make the manifest name the retained segments and the current one, without a sync. Without the lock. */
+void journal_update_manifest(struct journal *j);
 /* There is no room for another segment. With the lock held. */
 void journal_note_full(struct journal *j);
 /* The size of the first two segments of a run. */

@@ -121,6 +121,24 @@ static int list_segments(const char *dir, struct journal_replay *r)
     return list.err;
 }
 
+static int look_for_missing(const char *dir, struct journal_replay *r)
+{
+    const struct journal_manifest *m = &r->manifest;
+    uint64_t found = 0;
+    int err = journal_manifest_load(dir, !r->read_only, &r->manifest);
+
+    for (uint32_t i = 0; i < r->segment_count; i++)
+        found += r->segments[i].sequence >= m->first && r->segments[i].sequence <= m->last;
+    if (err != 0 || found >= m->count)
+        return err;
+    log_error("journal %s: %" PRIu64 " of the segments %012" PRIu64 ".wal to %012" PRIu64
+              ".wal are missing",
+              dir, m->count - found, m->first, m->last);
+    r->lost_unknown = true;
+    r->damaged++;
+    return 0;
+}
+
 /* A segment's header is durable before the segment has its name: a bad one is damage. */
 static int look_at_headers(const char *dir, struct journal_replay *r)
 {
@@ -307,6 +325,8 @@ int journal_replay(const char *dir, struct journal_replay *r)
         total += r->segments[i].bytes;
         r->next_sequence = r->segments[i].sequence + 1;
     }
+    if (rc == 0)
+        rc = look_for_missing(dir, r);
     if (rc == 0)
         rc = look_at_headers(dir, r);
     while (rc == 0 && (rc = journal_walk(&w, &record)) == 1) {

@@ -4,6 +4,7 @@
 #define CLOCKWISE_STORE_JOURNAL_READ_H
 
 #include "store/journal/journal_format.h"
+#include "store/journal/journal_manifest.h"
 #include "store/journal/journal_member.h"
 
 struct journal_segment {
@@ -38,13 +39,15 @@ struct journal_replay {
     uint64_t damaged;       /* places where durable records cannot be read */
     uint64_t skipped;       /* damaged records between good ones */
     uint64_t corrected;     /* those of them that `each` got */
-    bool lost_unknown; /* a segment has lost its header or its end, and so any number of records */
-    bool clean;        /* it was closed in an orderly way, or there is none */
+    bool
+        lost_unknown; /* a segment is missing or has lost its header or its end, and so any number of records */
+    bool clean; /* it was closed in an orderly way, or there is none */
     bool
         write_failed; /* a write or sync failed during the replay; on a full disk that is no error */
     uint64_t torn;    /* records of an unfinished batch that were cut off */
     struct journal_segment *segments; /* owned; oldest first */
     uint32_t segment_count;
+    struct journal_manifest manifest;
     struct journal_copies copies; /* owned; lost or unwritten ones count as damage */
 };
 

@@ -47,6 +47,60 @@ static struct retired list_take(struct retired_list *list, uint32_t at)
     return item;
 }
 
+static void add_to_manifest(struct journal_manifest *m, uint64_t sequence)
+{
+    m->first = m->count++ == 0 ? sequence : min_u64(m->first, sequence);
+    m->last = max_u64(m->last, sequence);
+}
+
+void journal_update_manifest(struct journal *j)
+{
+    struct journal_manifest wanted = {.exists = true};
+
+    if (!j->manifest.enabled)
+        return;
+    pthread_mutex_lock(&j->manifest.lock);
+    pthread_mutex_lock(&j->lock);
+    for (uint32_t i = 0; i < j->retained.count; i++)
+        add_to_manifest(&wanted, j->retained.items[i].sequence);
+    if (j->current.fd >= 0)
+        add_to_manifest(&wanted, j->current.sequence);
+    pthread_mutex_unlock(&j->lock);
+    const struct journal_manifest before = j->manifest.stored, *after = &j->manifest.stored;
+    int err = journal_manifest_replace(j->dir, &j->manifest.stored, wanted);
+
+    if (before.first != after->first || before.last != after->last || before.count != after->count)
+        j->manifest.is_unsynced = true;
+    pthread_mutex_unlock(&j->manifest.lock);
+    if (err != 0)
+        journal_fail(j, "manifest update", err);
+}
+
+/* Call it before a released segment goes. Otherwise a power cut could leave a manifest that needs the segment. */
+static void sync_manifest(struct journal *j)
+{
+    journal_update_manifest(j);
+    int err = atomic_exchange(&j->manifest.is_unsynced, false) ? file_sync_dir(j->dir) : 0;
+
+    if (err == -ERR_DISKFULL)
+        j->manifest.is_unsynced = true;
+    else if (err != 0)
+        journal_fail(j, "manifest sync", err);
+}
+
+void journal_adopt_manifest(struct journal *j, struct journal_manifest found)
+{
+    j->manifest.stored = found;
+    j->manifest.enabled = found.exists;
+    sync_manifest(j);
+}
+
+void journal_allow_manifest(struct journal *j)
+{
+    if (!atomic_exchange(&j->manifest.enabled, true))
+        j->conf.need_prepare(j->conf.arg);
+}
+
 static bool has_too_many_spares(const struct journal *j)
 {
     return j->spares != JOURNAL_SPARES_ALL &&
@@ -63,6 +117,7 @@ static void remove_released(struct journal *j, const struct journal_leisure *lei
         struct retired old = list_take(&j->released, 0);
 
         pthread_mutex_unlock(&j->lock);
+        sync_manifest(j);
         journal_file_remove(j->dir, old.sequence, leisure);
         pthread_mutex_lock(&j->lock);
     }
@@ -105,6 +160,7 @@ static void renew_reserve(struct journal *j)
     pthread_mutex_unlock(&j->lock);
     if (old.bytes == 0)
         return;
+    sync_manifest(j);
     journal_file_path(path, j->dir, old.sequence);
     /* Cut short under its old name it would count as damaged. */
     int err = rename(path, j->reserve_path) == 0 ? file_sync_dir(j->dir) : err_from_errno(errno);
@@ -182,6 +238,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
     }
     pthread_mutex_unlock(&j->lock);
 
+    sync_manifest(j);
     if (recycle) {
         journal_file_path(path, j->dir, old.sequence);
         err = journal_file_recycle(&made, j->dir, j->conf.worker, path, sequence,

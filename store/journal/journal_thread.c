@@ -205,6 +205,7 @@ static bool switch_segment(struct journal *j)
     j->next.fd = -1;
     pthread_mutex_unlock(&j->lock);
     journal_file_close(&old);
+    journal_update_manifest(j);
     pthread_mutex_lock(&j->lock);
     claim_next(j);
     pthread_mutex_unlock(&j->lock);

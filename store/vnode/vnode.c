@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "store/fs/data_loss.h"
 #include "store/fs/file.h"
 #include "store/fs/identity.h"
 #include "store/fs/starts.h"
@@ -222,6 +223,7 @@ static int quarantine(struct vnode *v, const struct vnode_conf *conf)
 {
     lmdb_env_close(v->env);
     v->env = NULL;
+    data_loss_note(conf->data_dir, conf->runtime_dir);
     return vnode_set_aside(conf->data_dir, v->partition, &conf->ruins[v->partition]);
 }
 
@@ -289,6 +291,7 @@ static int open_or_create(struct vnode *v, const struct vnode_conf *conf, bool c
     } else if (expected) {
         log_error("vnode %" PRIu32 " is missing: its directory is gone; creating an empty one",
                   v->partition);
+        data_loss_note(conf->data_dir, conf->runtime_dir);
         found->lost = true;
     } else if (!create) {
         return -ERR_NOTFOUND;

@@ -221,6 +221,7 @@ static inline bool vnode_has_pages(const struct vnode *v)
 
 struct vnode_conf {
     const char *data_dir;
+    const char *runtime_dir; /* may be NULL */
     uint32_t worker;
     uint8_t q_bits;
     uint64_t start;     /* of this run, from starts_take() */

@@ -29,6 +29,7 @@
 #include "base/log.h"
 #include "core/object/object.h"
 #include "core/protocol.h"
+#include "store/fs/data_loss.h"
 #include "store/fs/file.h"
 #include "store/pages.h"
 #include "store/row/merkle_leaf.h"
@@ -564,6 +565,10 @@ static bool check_ids(struct store *s, const struct bounds *b)
     struct store_stats stats;
     bool good = true;
 
+    if (data_loss_has_notice(s->data_dir)) {
+        fputs("  a power cut counts as a missing file\n", stderr);
+        good = false;
+    }
     store_stats(s, &stats);
     if (stats.corrupt_records + stats.quarantined_vnodes != 0 ||
         (stats.new_vnode_ids != 0 && stats.new_vnode_ids < PARTITIONS)) {

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/search.h"
 #include "core/antientropy/remote.h"
+#include "store/fs/data_loss.h"
 #include "store/store.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
@@ -45,6 +46,14 @@ static int note_founded(struct worker *w)
     return store_founded(w->store) ? 0 : rc; /* two may be the last */
 }
 
+/* No ring change gives a single node a vnode that it does not have yet. */
+static bool is_alone(const struct worker *w)
+{
+    const struct ring_walk *walk = &w->ring_index.walk[0];
+
+    return walk->count == 1 && walk->member[0] == w->vnodes.self;
+}
+
 /* In the thread. Of the first ring the loop leaves the index alone meanwhile. */
 static int make(void *arg)
 {
@@ -55,6 +64,11 @@ static int make(void *arg)
     for (uint32_t i = 0; i < h->count; i++)
         if (h->slots[h->wanted[i]].error == 0 && !store_has_vnode(w->store, h->wanted[i]))
             h->absent[absent++] = h->wanted[i];
+    if (absent > 0 && h->first && is_alone(w) && store_founded(w->store)) {
+        log_error("%u vnodes are missing from %s/vnodes; creating empty ones", absent,
+                  w->conf.node.data_dir);
+        data_loss_note(w->conf.node.data_dir, w->conf.node.runtime_dir);
+    }
     int rc = absent > 0 ? store_make_vnodes(w->store, h->absent, absent, h->first) : 0;
 
     if (rc == 0 && h->first && !store_founded(w->store))
