@@ -268,4 +268,5 @@ void admin_failover_commit(struct gossipd *g, const struct ring_view *v,
         log_warn("database %u fails over to data centre %s", db, v->datacenters[p->home].name);
     }
     shards_merge(g, &map);
+    failover_host_note_failover(g, p->databases);
 }

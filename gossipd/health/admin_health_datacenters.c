@@ -130,6 +130,8 @@ void admin_health_datacenters_check_own(struct health *h)
                           d->name, progress);
 }
 
+#define STOP_WAITING "clockwise cluster stop-waiting"
+
 static bool is_holding(const struct health *h)
 {
     return h->view.hold.databases != 0 || ring_holds_catalog(&h->view);
@@ -147,7 +149,7 @@ static bool holds_own_database(const struct health *h)
 void admin_health_datacenters_check_hold(struct health *h)
 {
     const struct ring_view *v = &h->view;
-    char time[TABLE_NUMBER];
+    char time[TABLE_NUMBER], list[GROUP_LIST_TEXT], limit[GROUP_LIST_TEXT + 128];
     struct names silent = {0};
 
     if (!is_holding(h))
@@ -159,16 +161,25 @@ void admin_health_datacenters_check_hold(struct health *h)
         if (h->failover_wait.datacenters >> dc & 1)
             admin_finding_name(&silent, v->datacenters[dc].name);
     number_duration(time, h->failover_wait.remaining_ms);
+    if (h->failover_wait.unlimited != 0)
+        snprintf(limit, sizeof limit, "without a limit for %s",
+                 admin_group_list(h->failover_wait.unlimited, list));
+    else if (h->failover_wait.remaining_ms == 0)
+        snprintf(limit, sizeof limit, "without a limit for its users");
+    else
+        snprintf(limit, sizeof limit, "for at most %s more (failover_check_timeout)", time);
     if (silent.count > 0)
         admin_finding_add(h, verdict, fails,
                           "this node has restarted, and waits for %s to say whether a failover has "
-                          "superseded its databases, for at most %s more (failover_check_timeout)",
-                          admin_finding_names(&silent), time);
+                          "superseded its databases, %s. If you are sure that there was no "
+                          "failover, run: " STOP_WAITING,
+                          admin_finding_names(&silent), limit);
     else
         admin_finding_add(h, verdict, fails,
                           "this node has restarted, and waits for the failovers or users that it "
-                          "has missed, for at most %s more (failover_check_timeout)",
-                          time);
+                          "has missed, %s. To serve the superseded data anyway, and lose its new "
+                          "writes later, run: " STOP_WAITING,
+                          limit);
     h->settling |= silent.count == 0;
 }
 
@@ -183,6 +194,8 @@ void admin_health_datacenters_json_hold(const struct health *h, struct json *j)
             json_text(j, NULL, h->view.datacenters[dc].name);
     json_end(j);
     json_number(j, "remaining_ms", h->failover_wait.remaining_ms);
+    admin_health_json_databases(j, "databases_without_limit", h->failover_wait.unlimited);
+    json_text(j, "command", STOP_WAITING);
     json_end(j);
 }
 

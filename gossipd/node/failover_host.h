@@ -24,10 +24,17 @@ void failover_host_fill_view(struct gossipd *g, struct ring_view *view);
 /* The same with the hold that the workers have, for a view that is not published. */
 void failover_host_copy_view(const struct gossipd *g, struct ring_view *view);
 
+/* Serve without the answers, on an administrator's word. Returns false if the check had ended. */
+bool failover_host_end_wait(struct gossipd *g);
+
+/* This node has committed the failover of these databases, so they need no check. */
+void failover_host_note_failover(struct gossipd *g, uint32_t databases);
+
 /* What the check waits for. */
 struct failover_wait {
     uint8_t datacenters;   /* a bit for each index of the view that has not answered */
-    uint64_t remaining_ms; /* until the node serves anyway */
+    uint32_t unlimited;    /* a bit for each held database that the timeout does not release */
+    uint64_t remaining_ms; /* until the node serves the others anyway */
 };
 
 struct failover_wait failover_host_wait(const struct gossipd *g, const struct ring_view *view);

@@ -32,7 +32,9 @@ void outages_begin(uint64_t standby_timeout_ms);
 void outages_end(void);
 void outages_step(void);
 void outages_fill_view(struct ring_view *v, const struct node *n);
-/* Start the nodes of a data centre that is down. They wait for the others for so long at most. */
+/* Start the nodes of a data centre that is down. The timeout is their failover_check_timeout. */
 void outages_restart(uint8_t dc, uint64_t timeout_ms);
+/* An operator ends the wait, on one node. */
+void outages_end_wait(uint8_t dc);
 
 #endif

@@ -505,6 +505,8 @@ static void restart_home(void)
     datacenters_kill(drill.home, false);
     outages_restart(drill.home, QUIET_MS);
     run(QUIET_MS);
+    outages_end_wait(drill.home);
+    run(QUIET_MS / 4);
     insist(worker_among(nodes_of(drill.home)), ALL_KEYS, true);
 
     datacenters_kill(drill.home, false);
@@ -516,7 +518,7 @@ static void restart_home(void)
     fail_over(drill.standby);
     LOG("drill: DC %u restarts after the failover", drill.home);
     drill.home_has_restarted = true;
-    outages_restart(drill.home, 2 * LIMIT_MS);
+    outages_restart(drill.home, QUIET_MS / 4);
     run(QUIET_MS);
     drill.gossip_speed = 0;
     heal();

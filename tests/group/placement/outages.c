@@ -89,6 +89,16 @@ void outages_restart(uint8_t dc, uint64_t timeout_ms)
     rings_gossip();
 }
 
+void outages_end_wait(uint8_t dc)
+{
+    const struct ring *r = &world.rings[dc];
+    int at = 0;
+
+    while (r->left[at])
+        at++;
+    failover_check_end(&outages.nodes[r->members[at]].check);
+}
+
 static void ask(const struct node *n, const struct ring_view *v, const struct node *peer)
 {
     struct failover_check *c = &outages.nodes[n->number].check;

@@ -28,6 +28,7 @@ static int restart(void **state)
     (void)state;
     view = (struct ring_view){
         .member_count = 3, .remote_count = 3, .remote_datacenters = 1, .groups.founding = FOUNDING};
+    view.groups.databases = 4;
     view.datacenters[1] = (struct ring_datacenter){.first = 3, .count = 3, .epoch = 1};
     for (uint8_t i = 0; i < 6; i++)
         view.members[i] =
@@ -117,7 +118,7 @@ static void a_failover_during_the_wait_serves_at_once(void **state)
     assert_holds(ALL - 1, false);
 }
 
-static void the_wait_has_a_bound(void **state)
+static void the_timeout_releases_a_database_without_a_standby(void **state)
 {
     (void)state;
     facts.now_us = TIMEOUT_US - 1;
@@ -125,6 +126,101 @@ static void the_wait_has_a_bound(void **state)
     facts.now_us++;
     assert_holds(0, false);
     assert_true(check.timed_out);
+}
+
+static bool answers(const struct node_id *sender)
+{
+    return failover_check_answer(&check, &facts, sender, &(struct gossip_FAILOVER_QUERY){1},
+                                 failovers, &answer);
+}
+
+static void a_silent_standby_holds_its_database_until_an_operator_ends_the_wait(void **state)
+{
+    (void)state;
+    view.placement[1].replicas_in = 1 << 1;
+    view.placement[2].home = 1; /* it was moving there */
+    view.placement[3] =
+        (struct ring_placement){.survive = RING_SURVIVE_DATACENTER, .replicas_in = 1 << 1};
+    facts.now_us = UINT64_MAX;
+    assert_holds(1 << 1 | 1 << 2, true);
+    assert_true(answers(&view.members[1].id));
+    assert_true(answer.timed_out && !answer.settled && answer.checked == 0);
+    failover_check_end(&check);
+    assert_holds(0, false);
+    assert_true(answers(&view.members[1].id) && answer.settled);
+}
+
+static void a_timeout_of_zero_ends_every_wait(void **state)
+{
+    (void)state;
+    view.placement[1].replicas_in = 1 << 1;
+    facts.timeout_us = 0;
+    assert_holds(0, false);
+}
+
+static void only_the_data_centres_with_a_standby_must_answer(void **state)
+{
+    (void)state;
+    view.remote_datacenters = 2; /* the ring of the third is unknown */
+    view.placement[1].replicas_in = 1 << 1;
+    view.placement[2].replicas_in = 1 << 1 | 1 << 2;
+    hear(3);
+    hear(4);
+    assert_holds(ALL, true);
+    facts.now_us = TIMEOUT_US;
+    assert_holds(1 << 2, false);
+    assert_true(answers(&view.members[1].id));
+    assert_int_equal(answer.checked, 1 << 1);
+    view.members[1].protocol = PROTOCOL_CHECKED_DATABASES - 1;
+    assert_true(answers(&view.members[1].id));
+    assert_true(!answer.timed_out && answer.checked == 0);
+}
+
+static void a_node_with_the_standby_speaks_for_its_data_centre(void **state)
+{
+    (void)state;
+    view.placement[1].replicas_in = view.placement[2].replicas_in = 1 << 1;
+    hear(3);
+    facts.now_us = TIMEOUT_US;
+    assert_holds(1 << 1 | 1 << 2, true);
+    assert_true(failover_check_asks(&check, &view, 3));
+    answer.copies = 1 << 1;
+    hear(3);
+    assert_holds(1 << 2, false);
+}
+
+static void the_timeout_of_a_neighbour_is_no_answer(void **state)
+{
+    (void)state;
+    view.placement[1].replicas_in = view.placement[2].replicas_in = 1 << 1;
+    answer.timed_out = true;
+    hear(1);
+    assert_holds(1 << 1 | 1 << 2, true);
+    answer.checked = 1 << 2;
+    hear(1);
+    assert_holds(1 << 1, true);
+}
+
+static void the_timeout_never_releases_what_is_known_to_be_superseded(void **state)
+{
+    (void)state;
+    failovers[2] = 5;
+    hear(3);
+    facts.now_us = TIMEOUT_US;
+    assert_holds(1 << 2, false);
+    hear(4);
+    assert_holds(1 << 2, false);
+}
+
+static void an_empty_node_does_not_vouch_after_its_timeout(void **state)
+{
+    (void)state;
+    failover_check_init(&check, FAILOVER_CHECK_EMPTY, NONCE, 0);
+    view.placement[1].replicas_in = 1 << 1;
+    facts.now_us = TIMEOUT_US;
+    assert_holds(0, false);
+    assert_true(answers(&view.members[1].id));
+    assert_true(!answer.settled && answer.checked == 0);
 }
 
 static void no_node_waits_for_an_older_one_or_without_another_data_centre(void **state)
@@ -136,12 +232,6 @@ static void no_node_waits_for_an_older_one_or_without_another_data_centre(void *
     view.remote_count = 0;
     assert_holds(0, false);
     assert_int_equal(check.state, FAILOVER_CHECK_SETTLED);
-}
-
-static bool answers(const struct node_id *sender)
-{
-    return failover_check_answer(&check, &facts, sender, &(struct gossip_FAILOVER_QUERY){1},
-                                 failovers, &answer);
 }
 
 static void an_empty_node_does_not_vouch_and_an_outsider_gets_no_answer(void **state)
@@ -200,7 +290,14 @@ int main(void)
         TEST(answers_to_another_start_or_about_other_groups_do_not_count),
         TEST(what_is_superseded_is_held_until_the_node_has_its_successor),
         TEST(a_failover_during_the_wait_serves_at_once),
-        TEST(the_wait_has_a_bound),
+        TEST(the_timeout_releases_a_database_without_a_standby),
+        TEST(a_silent_standby_holds_its_database_until_an_operator_ends_the_wait),
+        TEST(a_timeout_of_zero_ends_every_wait),
+        TEST(only_the_data_centres_with_a_standby_must_answer),
+        TEST(a_node_with_the_standby_speaks_for_its_data_centre),
+        TEST(the_timeout_of_a_neighbour_is_no_answer),
+        TEST(the_timeout_never_releases_what_is_known_to_be_superseded),
+        TEST(an_empty_node_does_not_vouch_after_its_timeout),
         TEST(no_node_waits_for_an_older_one_or_without_another_data_centre),
         TEST(an_empty_node_does_not_vouch_and_an_outsider_gets_no_answer),
         TEST(a_node_is_lost_only_beside_a_neighbour_that_answers),
