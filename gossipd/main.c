@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "gossipd/admin/admin.h"
+#include "gossipd/node/data_loss_host.h"
 #include "gossipd/node/split.h"
 #include "gossipd/node/superseded.h"
 #include "ipc/sockaddr.h"
@@ -598,6 +599,7 @@ int main(int argc, char **argv)
     tick(g);
     failover_host_start(g);
     start_host_start(g);
+    data_loss_host_start(g);
     loop_run(g->loop);
     start_host_close(g);
     gossipd_save_last(g);
@@ -610,6 +612,7 @@ int main(int argc, char **argv)
     users_copy_close(g);
     users_supply_close(g);
     failover_host_close(g);
+    data_loss_host_close(g);
     archives_close(g);
     shards_close(g);
     groups_close(g);

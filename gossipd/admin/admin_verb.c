@@ -14,12 +14,15 @@
 #include "gossipd/health/admin_database.h"
 #include "gossipd/health/admin_group_show.h"
 #include "gossipd/health/copy_summary.h"
+#include "gossipd/node/data_loss_host.h"
 #include "ipc/sockaddr.h"
 
 #include <ctype.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
+
+#define ACCEPT_US 3000000u /* accept-loss waits this long for the disk */
 
 /* Elections and lag that end within this time are not reported. */
 
@@ -610,6 +613,24 @@ static bool verb_superseded(const struct request *r)
     return admin_superseded_run(r->g, r->call, r->out);
 }
 
+static bool verb_stop_waiting(const struct request *r)
+{
+    return failover_host_end_wait(r->g)
+               ? say(r, "this data centre no longer waits for the others. If they have taken a "
+                        "database over, its writes here will be lost")
+               : say(r, "this node does not wait for other data centres");
+}
+
+static bool verb_accept_loss(const struct request *r)
+{
+    int rc = data_loss_host_accept(r->g);
+
+    r->call->again = rc == -ERR_AGAIN && loop_now_us(r->g->loop) < r->call->arrived_us + ACCEPT_US;
+    if (rc != 0)
+        return fail(r, "TRYAGAIN the record of the loss is not deleted yet: see the node's log");
+    return say(r, "%s has no record of lost data now", r->g->conf.node.name);
+}
+
 static bool verb_archives(const struct request *r)
 {
     return admin_archives_run(r->g, r->words, r->out);
@@ -699,6 +720,8 @@ static const struct verb {
     {"shrink", 3, 3, verb_shrink, true},
     {"force-recover", 1, 8, verb_recover, true},
     {"superseded", 1, 3, verb_superseded, true},
+    {"stop-waiting", 1, 1, verb_stop_waiting, false},
+    {"accept-loss", 1, 1, verb_accept_loss, true},
     {"archives", 1, 3, verb_archives, false},
     {"report", 4, 6, verb_report, false},
     {"upgrade", 1, 2, verb_upgrade, false},
@@ -740,8 +763,8 @@ bool admin_run(struct gossipd *g, struct admin_request *request, FILE *out)
         return fail(&r,
                     "unknown verb '%s': use join, leave, replace, force-remove, weight, "
                     "join-datacenter, leave-datacenter, force-remove-datacenter, plan, commit, "
-                    "clear, grow, shrink, force-recover, superseded, archives, upgrade, status, "
-                    "databases, health or safe-to-stop",
+                    "clear, grow, shrink, force-recover, superseded, stop-waiting, accept-loss, "
+                    "archives, upgrade, status, databases, health or safe-to-stop",
                     w->at[0]);
     if (w->count < verb->least || w->count > verb->most)
         return fail(&r, "wrong number of arguments for %s", verb->name);

@@ -127,6 +127,22 @@ static void check_map_size(struct health *h)
                           admin_finding_names(&names), REPORT_MAP_SIZE_PERCENT);
 }
 
+static void check_lost_data(struct health *h)
+{
+    struct names names = {0};
+
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        if (h->report[i] != NULL && (h->report[i]->problems & REPORT_LOST_DATA) != 0)
+            admin_finding_name(&names, h->view.members[i].name);
+    if (names.count > 0)
+        admin_finding_add(h, HEALTH_DEGRADED, SAFE,
+                          "%s may have lost acknowledged writes of database 0, and no other "
+                          "replica has them: the log there names the missing or damaged files. "
+                          "Restore a backup if you need them, and then run there: clockwise "
+                          "cluster accept-loss",
+                          admin_finding_names(&names));
+}
+
 /* A restart may be the cure, so a failed reload does not hold up a rolling restart. */
 static void check_reloads(const struct gossipd *g, struct health *h)
 {
@@ -503,6 +519,7 @@ const struct health *admin_health_assess(struct gossipd *g, struct report_poll *
         check_ring(g, poll, &h);
     catalog_health_read(g, &h);
     catalog_health_check(&h);
+    check_lost_data(&h);
     check_map_size(&h);
     check_reloads(g, &h);
     upgrade_health_check(g, &h);

@@ -9,6 +9,7 @@
 #include "core/protocol.h"
 #include "core/ring/pairing.h"
 #include "gossipd/health/admin_certificates.h"
+#include "gossipd/node/data_loss_host.h"
 #include "gossipd/node/gossipd.h"
 #include "gossipd/node/superseded.h"
 
@@ -205,6 +206,8 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_DISK_UNREADABLE;
     if (sums[CTR_collections_with_lost_pages] != 0)
         out->problems |= REPORT_LOST_PAGES;
+    if (data_loss_host_has_loss(g))
+        out->problems |= REPORT_LOST_DATA;
     if (sums[CTR_commands_refused_recently] != 0)
         out->problems |= REPORT_REFUSED;
     if (sums[CTR_store_restoring] != 0 && ring_protocol(view) >= PROTOCOL_RESTORE_STATE)
@@ -316,6 +319,8 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
         r.problems &= ~(uint32_t)REPORT_CERTIFICATES;
     if (ring_protocol(&g->view) < PROTOCOL_LOST_PAGES)
         r.problems &= ~(uint32_t)REPORT_LOST_PAGES;
+    if (ring_protocol(&g->view) < PROTOCOL_MISSING_FILES)
+        r.problems &= ~(uint32_t)REPORT_LOST_DATA;
     if (to->protocol < PROTOCOL_SHARDS)
         r.sharded = 0;
     if (to->protocol < PROTOCOL_RELOAD_REPORT ||

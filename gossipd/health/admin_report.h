@@ -36,6 +36,7 @@ enum report_problem {
     REPORT_CERTIFICATES = 7 << 13,
     REPORT_RESTORING = 1 << 20,      /* it stores the marker key; from PROTOCOL_RESTORE_STATE on */
     REPORT_LOST_PAGES = 1 << 21,     /* of a large collection; from PROTOCOL_LOST_PAGES on */
+    REPORT_LOST_DATA = 1 << 28,      /* see data_loss_host.h; from PROTOCOL_MISSING_FILES on */
     REPORT_NEAR_MAP_SIZE = 1 << 24,  /* see REPORT_MAP_SIZE_PERCENT; older nodes ignore it */
     REPORT_DISK_UNREADABLE = 1 << 16 /* a read hangs or has just failed; older nodes ignore it */
 };

@@ -87,6 +87,7 @@ def every_argument_of_our_own_commands_is_told():
     equal([one["token"] for one in ours["cw.put"] if "token" in one], ["CTX", "W", "PW", "DW", "TIMEOUT", "ID"])
     equal({one["token"] for one in ours["cw.cluster"][0]["arguments"]},
           {"JOIN", "LEAVE", "REPLACE", "FORCE-REMOVE", "FORCE-RECOVER", "WEIGHT", "PLAN", "COMMIT", "CLEAR",
+           "STOP-WAITING", "ACCEPT-LOSS",
            "STATUS", "HEALTH", "SAFE-TO-STOP", "DATABASES", "CAN-SHARD", "SPLIT-PROGRESS", "SHARDS-READY",
            "CAN-PLACE", "PLACE", "PLACED", "SUPERSEDED", "GROW", "SHRINK", "ARCHIVES", "UPGRADE",
            "JOIN-DATACENTER", "LEAVE-DATACENTER", "FORCE-REMOVE-DATACENTER"})

@@ -130,12 +130,20 @@ def one_node_of_the_home_restarts_without_waiting():
 
 
 @case
-def a_home_that_restarts_as_a_whole_serves_after_the_timeout():
+def a_home_that_restarts_beside_a_silent_standby_serves_on_an_operators_word():
     cluster.restart(HOME)
     await_wait(1)
     cluster.reload_wait("1s")
-    equal(cluster.retry(1, 1, "GET", "key"), b"lost")
-    assert any("have not answered within failover_check_timeout" in cluster.log(k) for k in HOME)
+    eventually("the timeout passes",
+               lambda: all("have not answered within failover_check_timeout" in cluster.log(k) for k in HOME))
+    cluster.restart([2])
+    for k in HOME:
+        equal(await_wait(k)["databases_without_limit"], [1])
+    assert_refuses(2)
+    command = re.search(r"no failover, run: clockwise ([\w -]+)", cluster.tool(2, "health")[1])[1]
+    equal(cluster.tool(2, *command.split())[0], 0)
+    for k in HOME:
+        equal(cluster.retry(k, 1, "GET", "key"), b"lost")
 
 
 @case
@@ -168,6 +176,8 @@ def a_superseded_home_serves_nothing_from_its_old_copy():
         equal(await_wait(k)["waiting_for"], ["dc2"])
     status, text = cluster.tool(1, "health")
     assert status == 2 and "waits for dc2 to say whether a failover" in text, text
+    cluster.reload_wait("1s")
+    eventually("the timeout passes", lambda: await_wait(1)["remaining_ms"] == 0)
     assert_refuses(1)
     assert_refuses(1, ("ACL", "SETUSER", "late", "on"))
 
