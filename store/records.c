@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "core/object/object_lifetime.h"
 #include "store/changes.h"
+#include "store/lmdb/lmdb_cursor.h"
 #include "store/room.h"
 #include "store/row/index_row.h"
 
@@ -115,6 +116,16 @@ static void remember_lookup(struct store *s, const struct vnode *v, const struct
     s->last_lookup.lifetime = lifetime;
 }
 
+/* The row lies under another position. If it has the wanted key, that position is damaged. */
+static int judge_similar_row(struct store *s, struct vnode *v, struct slice key,
+                             struct slice bucket)
+{
+    if (bucket_find(bucket, key, &s->reader) == -ERR_NOTFOUND)
+        return -ERR_NOTFOUND;
+    engine_damaged(s, v, ENGINE_BAD_RECORD);
+    return -ERR_CORRUPT;
+}
+
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
               struct slice *out)
 {
@@ -133,8 +144,9 @@ int store_get(struct store *s, uint32_t partition, const struct position *pos, s
     if (v->ruined)
         return -ERR_CORRUPT;
     engine_note_reader(s, v);
-    err = mixed_table_get(mixed_table_of(v->env, LMDB_DATA), slice_of(pos->b, sizeof pos->b),
-                          &bucket);
+    err = mixed_table_get_position(v->env, slice_of(pos->b, sizeof pos->b), &bucket);
+    if (err == LMDB_SIMILAR_ROW)
+        return judge_similar_row(s, v, key, bucket);
     if (err == -ERR_NOTFOUND)
         remember_lookup(s, v, pos, LIFETIME_NONE);
     if (err != 0)

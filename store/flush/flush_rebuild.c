@@ -3,6 +3,7 @@
 #include "store/flush/flush_impl.h"
 
 #include "base/err.h"
+#include "store/fs/data_loss.h"
 #include "store/row/merkle_leaf.h"
 #include "store/row/summary_row.h"
 
@@ -161,8 +162,10 @@ int flush_repair(struct flush *f, bool data)
     if (err == 0 && !data && flush_has_summaries(f))
         err = clear_summaries(f);
     err = err != 0 ? err : flush_apply(f);
-    if (err == 0 && data && any_damaged)
+    if (err == 0 && data && any_damaged) {
+        data_loss_note(f->conf->data_dir, f->conf->vnode->runtime_dir);
         err = drop_damaged(f, LMDB_DATA);
+    }
     err = err != 0 ? err : drop_damaged(f, LMDB_HINTS);
     f->repaired |= data;
     return flush_commit(f, err != 0 ? err : check_lookups(f->v->env));

@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "base/prefetch.h"
 #include "base/varint.h"
+#include "core/ring/position.h"
 #include "store/lmdb/lmdb_page.h"
 
 enum {
@@ -251,16 +252,89 @@ static int end_read(struct lmdb_cursor *c, int rc)
     return rc;
 }
 
+static inline int read_found(struct lmdb_cursor *c, struct slice key, struct slice *value)
+{
+    int rc = read_row(c, &key, value);
+
+    for (size_t line = 1; rc == 0 && line <= VALUE_LINES; line++)
+        __builtin_prefetch(value->data + line * LINE);
+    return end_read(c, rc);
+}
+
 int lmdb_cursor_get(struct lmdb_cursor *c, struct slice key, struct slice *value)
 {
     int rc = descend(c, key);
 
+    return rc <= 0 ? end_read(c, rc == 0 ? -ERR_NOTFOUND : rc) : read_found(c, key, value);
+}
+
+/* The 16 bytes of a key in the leaf. A damaged place gives other bytes of the page. */
+static inline const uint8_t *position_at(struct lmdb_cursor *c, int32_t index)
+{
+    uint32_t last = c->page_bytes - ENTRY - POSITION_BYTES;
+
+    return top(c)->page + min_u64(place_of(top(c)->page, index), last) + ENTRY;
+}
+
+/* Returns 1 if the row at this index resembles the wanted one, 0, or -ERR_CORRUPT if it is out of order with the row beyond it. */
+static inline int check_neighbour(struct lmdb_cursor *c, const uint8_t *wanted, int32_t index,
+                                  int32_t direction)
+{
+    if ((uint32_t)index >= (uint32_t)top(c)->count)
+        return 0;
+    const uint8_t *near = position_at(c, index);
+
+    if ((uint32_t)(index + direction) < (uint32_t)top(c)->count) {
+        const uint8_t *far = position_at(c, index + direction);
+
+        if (slice_compare_short(slice_of(direction > 0 ? near : far, POSITION_BYTES),
+                                slice_of(direction > 0 ? far : near, POSITION_BYTES)) >= 0)
+            return -ERR_CORRUPT;
+    }
+    return load32(near + 4) == load32(wanted + 4) || load32(near + 12) == load32(wanted + 12);
+}
+
+/* A search has ended at the edge of its leaf. If a damaged branch has misled it, the next leaf begins on the wrong side of the key. */
+static int check_next_leaf(struct lmdb_cursor *c, struct slice key, int32_t direction)
+{
+    top(c)->index = direction > 0 ? top(c)->count - 1 : 0;
+    int rc = move(c, direction);
+
+    if (rc != 0)
+        return rc;
+    int order = slice_compare_short(slice_of(position_at(c, top(c)->index), POSITION_BYTES), key);
+
+    return (direction > 0 ? order > 0 : order < 0) ? -ERR_NOTFOUND : -ERR_CORRUPT;
+}
+
+/* A damaged key that misleads a binary search becomes one of its bounds. So the search ends beside that key. */
+static int check_miss(struct lmdb_cursor *c, struct slice key, struct slice *value)
+{
+    int32_t index = top(c)->index;
+    int left = check_neighbour(c, key.data, index - 1, -1);
+    int right = check_neighbour(c, key.data, index, 1);
+
+    if (left < 0 || right < 0)
+        return -ERR_CORRUPT;
+    if (left + right > 0) {
+        top(c)->index -= left;
+        int rc = read_row(c, &key, value);
+
+        return rc != 0 ? rc : LMDB_SIMILAR_ROW;
+    }
+    if (index == 0 || index == top(c)->count)
+        return check_next_leaf(c, key, index == 0 ? -1 : 1);
+    return -ERR_NOTFOUND;
+}
+
+int lmdb_cursor_get_position(struct lmdb_cursor *c, struct slice key, struct slice *value)
+{
+    ASSERT(key.len == POSITION_BYTES);
+    int rc = descend(c, key);
+
     if (rc <= 0)
-        return end_read(c, rc == 0 ? -ERR_NOTFOUND : rc);
-    rc = read_row(c, &key, value);
-    for (size_t line = 1; rc == 0 && line <= VALUE_LINES; line++)
-        __builtin_prefetch(value->data + line * LINE);
-    return end_read(c, rc);
+        return end_read(c, rc == 0 ? check_miss(c, key, value) : rc);
+    return read_found(c, key, value);
 }
 
 int lmdb_cursor_seek(struct lmdb_cursor *c, struct slice from, struct slice *key,

@@ -44,6 +44,12 @@ void lmdb_cursor_open(struct lmdb_cursor *c, const struct mapped_file *file, uin
 /* Only a seek or a get may follow. */
 int lmdb_cursor_get(struct lmdb_cursor *c, struct slice key, struct slice *value);
 
+/* The same in a tree whose keys are positions, which have no checksum. Before it returns -ERR_NOTFOUND, it checks the order of the
+ * rows on both sides. If one of their keys has a part of the hash in common with the wanted one, it returns LMDB_SIMILAR_ROW and that
+ * row's value. That may be the wanted row under a damaged key. */
+#define LMDB_SIMILAR_ROW 1
+int lmdb_cursor_get_position(struct lmdb_cursor *c, struct slice key, struct slice *value);
+
 /* Move to the first row at or after `from`. */
 int lmdb_cursor_seek(struct lmdb_cursor *c, struct slice from, struct slice *key,
                      struct slice *value);

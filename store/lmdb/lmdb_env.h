@@ -124,6 +124,8 @@ void lmdb_env_check_readers(struct lmdb_env *e);
 /* Reading, loop thread. The first call after a reset takes the newest snapshot. Reads of LMDB_DATA also
  * return -ERR_COLD while the thread defers them (residency.h). */
 int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struct slice *value);
+/* A row of LMDB_DATA, as lmdb_cursor_get_position() finds it. */
+int lmdb_reader_get_position(struct lmdb_env *e, struct slice key, struct slice *value);
 /* Until it is called with 0, a longer value of LMDB_DATA is neither fetched nor verified, in the B-tree or in runs. The caller
  * may use only its length. */
 void lmdb_reader_skip_values(struct lmdb_env *e, uint32_t above);

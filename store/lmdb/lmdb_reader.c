@@ -248,6 +248,13 @@ int lmdb_reader_get(struct lmdb_env *e, enum lmdb_db db, struct slice key, struc
     return err;
 }
 
+int lmdb_reader_get_position(struct lmdb_env *e, struct slice key, struct slice *value)
+{
+    int err = reader_begin_in(e, LMDB_DATA);
+
+    return err != 0 ? err : lmdb_cursor_get_position(&e->data, key, value);
+}
+
 bool lmdb_reader_root(const struct lmdb_env *e, struct lmdb_root *out)
 {
     const struct lmdb_cursor *c = &e->data;

@@ -25,6 +25,17 @@ int mixed_table_get(struct mixed_table t, struct slice key, struct slice *value)
     return (t.writer ? lmdb_write_get : lmdb_reader_get)(t.env, t.db, key, value);
 }
 
+int mixed_table_get_position(struct lmdb_env *env, struct slice key, struct slice *value)
+{
+    struct runs_view *runs;
+    int err = runs_reader(env, &runs);
+
+    if (err != 0)
+        return err;
+    return runs_hold(runs, LMDB_DATA, key) ? runs_get(runs, LMDB_DATA, key, value)
+                                           : lmdb_reader_get_position(env, key, value);
+}
+
 uint64_t mixed_table_count(struct mixed_table t)
 {
     struct runs_view *runs;

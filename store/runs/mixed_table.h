@@ -21,6 +21,9 @@ static inline struct mixed_table mixed_table_of(struct lmdb_env *env, enum lmdb_
 /* For a B-tree of plain rows. */
 int mixed_table_get(struct mixed_table t, struct slice key, struct slice *value);
 
+/* A reader's row of LMDB_DATA. In the B-tree it may return LMDB_SIMILAR_ROW: see lmdb_cursor_get_position(). */
+int mixed_table_get_position(struct lmdb_env *env, struct slice key, struct slice *value);
+
 /* The rows of the data or of an index by time. What cannot be read counts as 0. */
 uint64_t mixed_table_count(struct mixed_table t);
 

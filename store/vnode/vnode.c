@@ -238,6 +238,7 @@ int vnode_replace(struct vnode *v, const struct vnode_conf *conf)
     compaction_close(&v->compaction);
     lmdb_env_close(v->env);
     v->env = NULL;
+    data_loss_note(conf->data_dir, conf->runtime_dir);
     err = atomic_load(&v->unlinked) ? -ERR_NOTFOUND
                                     : vnode_set_aside(conf->data_dir, v->partition, &w->ruin);
     if (err == 0)
