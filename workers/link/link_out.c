@@ -10,6 +10,7 @@
 #include "core/ring/pairing.h"
 #include "ipc/sockaddr.h"
 #include "workers/link/link_impl.h"
+#include "workers/link/link_versions.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -498,28 +499,6 @@ void link_out_flush(struct link *l)
     }
     link_queue_shrink(&l->out, LINK_READ_BYTES);
     want_write(l, rc == 0);
-}
-
-/* The first protocol version that knows a message; whoever gets one that it does not know hangs up. */
-static uint8_t known_since(const struct msg *m)
-{
-    if (m->kind == MSG_KILL || m->kind == MSG_KILLED)
-        return PROTOCOL_SCRIPT_KILL;
-    if (m->kind == MSG_SCAN && m->u.SCAN.counts != 0)
-        return PROTOCOL_KEY_COUNTS;
-    if (m->kind == MSG_CATALOG)
-        return PROTOCOL_CATALOG;
-    if (m->kind == MSG_CATALOG_VOTE)
-        return PROTOCOL_ORDERED_CATALOG;
-    if (m->kind == MSG_PAUSE || m->kind == MSG_PAUSED)
-        return PROTOCOL_CLUSTER_PAUSE;
-    if (m->kind >= MSG_QUERY && m->kind <= MSG_PAGES)
-        return PROTOCOL_PAGED_COLLECTIONS;
-    if (m->kind == MSG_GET_AFTER)
-        return PROTOCOL_DATACENTERS;
-    if (m->kind == MSG_PLACEMENT)
-        return PROTOCOL_PLACEMENT_REPLIES;
-    return m->kind == MSG_SHOW || m->kind == MSG_SHOWN ? PROTOCOL_SHOW : 0;
 }
 
 /* Does nobody else do if this one is not there? */
