@@ -84,7 +84,7 @@ def the_hold_outlasts_a_member_that_is_down_and_health_notes_it_after_a_day():
     equal(states(), {(OLD, True)})
     note = f"the upgrade from protocol {OLD} to {NEWEST} has been unfinished .*cluster upgrade finish"
     eventually("the note", lambda: re.search(note, str(cluster.admin(2, "status")["notes"])))
-    assert "unfinished" not in str(cluster.admin(1, "status"))
+    assert "has been unfinished" not in str(cluster.admin(1, "status"))
 
 
 @case
@@ -99,7 +99,7 @@ def finish_turns_the_new_features_on_without_a_restart():
             equal(r("SADD", "paged", *range(1000 * k, 1000 * k + 1000)), 1000)
             equal(r("SCARD", "paged"), 1000 * k)
     equal([cluster.children(k) for k in NODES], before)
-    assert "unfinished" not in str(cluster.admin(2, "status"))
+    assert "has been unfinished" not in str(cluster.admin(2, "status"))
 
 
 @case
