@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Files of a stopped node are deleted. A single node reports the loss until it is accepted, and a cluster repairs it."""
+"""Files of a stopped node are deleted. A single node reports the loss, and a cluster repairs it."""
 import glob
 import os
 import re
