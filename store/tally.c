@@ -84,14 +84,19 @@ static void begin_over_frozen(struct store *s, struct vnode *v, struct wbuf_entr
         begin_entry(&v->live, e, replaced);
 }
 
-void tally_note_put(struct store *s, struct vnode *v)
+static inline bool follows_lookup(const struct store *s, const struct vnode *v,
+                                  const struct wbuf_entry *e)
 {
-    struct wbuf_entry *e = v->live.written;
+    return s->last_lookup.vnode == v && memcmp(&s->last_lookup.pos, &e->pos, sizeof e->pos) == 0;
+}
 
+static __attribute__((noinline)) void note_any_put(struct store *s, struct vnode *v,
+                                                   struct wbuf_entry *e)
+{
     if (!e->is_tallied) {
         const struct wbuf_entry *frozen;
 
-        if (s->last_lookup.vnode == v && memcmp(&s->last_lookup.pos, &e->pos, sizeof e->pos) == 0)
+        if (follows_lookup(s, v, e))
             begin_entry(&v->live, e, s->last_lookup.lifetime);
         else if ((frozen = wbuf_find(&v->frozen, &e->pos, key_of(e))) != NULL)
             begin_over_frozen(s, v, e, frozen);
@@ -100,12 +105,37 @@ void tally_note_put(struct store *s, struct vnode *v)
         add_own(s, &v->live, e);
 }
 
+/* The first three cases are shortcuts for a plain SET. */
+void tally_note_put(struct store *s, struct vnode *v)
+{
+    struct wbuf_entry *e = v->live.written;
+
+    if (object_lifetime_is_plain(e->data + e->key_at + e->key_len, e->data + e->len)) {
+        if (e->adds == ADDS_KEY)
+            return;
+        bool is_new = !e->is_tallied && follows_lookup(s, v, e);
+
+        if (is_new && s->last_lookup.lifetime == LIFETIME_FOREVER) {
+            begin_entry(&v->live, e, LIFETIME_FOREVER);
+            return;
+        }
+        if (is_new && s->last_lookup.lifetime == LIFETIME_NONE) {
+            begin_entry(&v->live, e, LIFETIME_NONE);
+            change_sums(s, &v->live, ADDS_NOTHING, e->adds = ADDS_KEY);
+            return;
+        }
+    }
+    note_any_put(s, v, e);
+}
+
 static void forget_buffer(struct wbuf *b)
 {
     struct wbuf_entry *e;
 
-    for (uint32_t cursor = 0; (e = wbuf_next(b, &cursor)) != NULL;)
+    for (uint32_t cursor = 0; (e = wbuf_next(b, &cursor)) != NULL;) {
         e->is_tallied = false;
+        e->adds = ADDS_NOTHING;
+    }
     b->tally = (struct wbuf_tally){0};
 }
 

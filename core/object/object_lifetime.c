@@ -2,10 +2,9 @@
 #include "core/object/object_lifetime.h"
 
 #include "base/number.h"
-#include "base/varint.h"
 #include "core/object/object_summary.h"
 
-enum { ID_BYTES = 8, TIME_BYTES = 8 };
+enum { DOT_READ_BYTES = 16, TIME_BYTES = 8 };
 
 uint64_t object_lifetime(const struct object *o)
 {
@@ -22,14 +21,6 @@ uint64_t object_lifetime(const struct object *o)
                                                  : LIFETIME_NONE;
 }
 
-/* Eight bytes must follow the ID. A counter of more bytes ends the fast path: the result is then `end`. */
-static inline const uint8_t *skip_dot(const uint8_t *p, const uint8_t *end)
-{
-    uint64_t last_bytes = ~load_le64(p + ID_BYTES) & UINT64_C(0x8080808080808080);
-
-    return last_bytes != 0 ? p + ID_BYTES + 1 + __builtin_ctzll(last_bytes) / 8 : end;
-}
-
 static __attribute__((noinline)) uint64_t open_lifetime(struct slice encoded,
                                                         struct object *scratch)
 {
@@ -43,14 +34,14 @@ uint64_t object_lifetime_peek(struct slice encoded, struct slice key, struct obj
     uint64_t expiry_ms;
     unsigned dots = *p++;
 
-    for (; dots > 0 && end - p > ID_BYTES + 8; dots--)
-        p = skip_dot(p, end);
+    for (; dots > 0 && p != NULL; dots--)
+        p = end - p >= DOT_READ_BYTES ? object_lifetime_skip_dot(p) : NULL;
     /* Usually there is no single dot, no request ID, and one sibling. */
-    if (end - p < 4 + ID_BYTES + 8 || (load_le32(p) & 0xffffff) != 0x010000)
+    if (p == NULL || end - p < 4 + DOT_READ_BYTES || (load_le32(p) & 0xffffff) != 0x010000)
         return open_lifetime(encoded, scratch);
-    const uint8_t *time = skip_dot(p + 4, end);
+    const uint8_t *time = object_lifetime_skip_dot(p + 4);
 
-    if (time == end || varint_load(time + TIME_BYTES, end, &expiry_ms) == NULL)
+    if (time == NULL || varint_load(time + TIME_BYTES, end, &expiry_ms) == NULL)
         return open_lifetime(encoded, scratch);
     return object_lifetime_of_sibling(p[3], expiry_ms);
 }

@@ -113,6 +113,9 @@ static void write_key(unsigned i, enum kind kind, uint64_t expiry_ms, bool is_bl
     assert_int_equal(object_open(&object, buf_slice(&out)), 0);
     assert_int_equal(object_lifetime_peek(object.encoded, object.key, &store->reader.object),
                      object_lifetime(&object));
+    if (object_lifetime_is_plain(object.key.data + key.len,
+                                 object.encoded.data + object.encoded.len))
+        assert_int_equal(object_lifetime(&object), LIFETIME_FOREVER);
 }
 
 static void add_if_live(void *arg, const struct position *pos, struct slice encoded)
@@ -224,8 +227,6 @@ static void reopen_without_journal(uint8_t protocol)
 
 static void the_file_of_an_older_release_is_read_once_for_hidden_rows(void **state)
 {
-    uint64_t keys = 0;
-
     (void)state;
     open_store(PROTOCOL_KEY_COUNTS - 1);
     for (unsigned i = 0; i < KEYS; i++)
@@ -236,8 +237,8 @@ static void the_file_of_an_older_release_is_read_once_for_hidden_rows(void **sta
     assert_false(vnode()->knows_hidden_rows);
     store_review_tally(store, now_ms);
     flush();
-    assert_int_equal(try_count(0, &keys), 0);
-    assert_int_equal(keys, KEYS - 10);
+    assert_true(vnode()->knows_hidden_rows);
+    assert_int_equal(count(), KEYS - 10);
     hide_keys(10, 30);
     write_key(0, REPLACES, 0, false);
     reopen_without_journal(PROTOCOL_KEY_COUNTS);
@@ -245,8 +246,8 @@ static void the_file_of_an_older_release_is_read_once_for_hidden_rows(void **sta
     while (vnode()->compaction.asked || vnode()->compaction.running)
         turn();
     reopen_without_journal(PROTOCOL_KEY_COUNTS);
-    assert_int_equal(try_count(0, &keys), 0);
-    assert_int_equal(keys, KEYS - 29);
+    assert_true(vnode()->knows_hidden_rows);
+    assert_int_equal(count(), KEYS - 29);
 }
 
 #define T(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
