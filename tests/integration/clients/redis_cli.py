@@ -73,7 +73,7 @@ def run():
 
     @case
     def info_has_what_tools_read():
-        eventually("the first flush, whose keys INFO counts", lambda: "db0:keys=" in cli("INFO", "keyspace"))
+        eventually("INFO counts the keys", lambda: "db0:keys=" in cli("INFO", "keyspace"))
         text = cli("INFO", "everything")
         has(text, "cluster_enabled:1", "loading:0", "redis_version:7.4", "# Commandstats", "# Errorstats",
             "used_memory:", "maxmemory_policy:", "mem_fragmentation_ratio:", "instantaneous_ops_per_sec:",
