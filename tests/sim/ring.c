@@ -147,6 +147,10 @@ static void begin_document(struct sim *s, unsigned n)
     memset(r->handed, 0, sizeof r->handed);
     for (uint32_t p = 0; p < partitions(s); p++)
         r->phase_since[p] = s->now;
+    /* A simulated node that has left never exits. */
+    for (struct member *m = view_of(s, n)->members; m < view_of(s, n)->members + s->nodes; m++)
+        m->unfinished =
+            m->state == MEMBER_LEFT && !is_removed(s, (unsigned)(m - view_of(s, n)->members));
     sim_trace(s, "document", n, view_of(s, n)->epoch, view_of(s, n)->proposer.b[0]);
 }
 
@@ -159,7 +163,6 @@ static void adopt(struct sim *s, unsigned n, const struct doc *d)
     for (unsigned m = 0; m < s->nodes; m++) {
         v->members[m].going = d->going[m];
         v->members[m].weight = d->weight[m];
-        v->members[m].unfinished = d->state[m] == MEMBER_LEFT && !is_removed(s, m);
         if (d->state[m] == MEMBER_LEFT) {
             v->members[m].state = MEMBER_LEFT;
         } else if (v->members[m].state == MEMBER_LEFT) { /* the document that said so has lost */
