@@ -14,7 +14,7 @@ import sys
 import tempfile
 import time
 
-from lib import BUILD, ROOT, Redis, case, equal, eventually, finish, free_port, kill, skip
+from lib import BUILD, ROOT, Error, Redis, case, equal, eventually, finish, free_port, kill, skip
 from lib_http import Cluster
 
 sys.path.append("/usr/lib/python3/dist-packages")  # python3-redis, also for another python3
@@ -571,6 +571,9 @@ def a_wiped_node_is_filled_again_through_tls():
             with Secure(cluster.port(2)) as r, Secure() as other:
                 return r("DBSIZE") >= other("DBSIZE") >= 300
         except OSError:
+            return False
+        except Error as error:  # one of the two replicas is not in sync yet
+            assert str(error).startswith("NOQUORUM"), error
             return False
 
     eventually("node 2 has every key", filled)
