@@ -7,7 +7,8 @@ from lib_placement import PlacedCluster
 
 cluster = PlacedCluster(nodes=2, workers=1, datacenters=2, delay="5ms",
                         options=["profile=redis", "partitions=8", "databases=1", "request_timeout=60s",
-                                 "segment_size=1mb", "write_buffer_total=4mb", "change_retention=1mb"])
+                                 "segment_size=1mb", "write_buffer_total=4mb", "change_retention=1mb",
+                                 "failover_check_timeout=0"])  # the leader restarts while its standby is down
 LEADER, STANDBY = 1, 2
 KEYS, SIZE = 800, 25000
 
