@@ -248,9 +248,10 @@ int flush_commit(struct flush *f, int err)
 int flush_sync(struct flush *f)
 {
     uint64_t commits = lmdb_env_commits(f->v->env);
+    int err = commits == f->v->work.synced_commits ? 0 : lmdb_write_sync(f->v->env);
 
-    if (commits != f->v->work.synced_commits && lmdb_write_sync(f->v->env) != 0)
-        return -ERR_IO;
+    if (err != 0)
+        return err == -ERR_DISKFULL && commits == f->v->work.inherited_commits ? err : -ERR_IO;
     f->v->work.synced_commits = commits;
     return 0;
 }

@@ -213,7 +213,8 @@ static void load_numbers(struct vnode *v)
     w->timed = mixed_table_count(mixed_table_of(v->env, LMDB_EXPIRY));
     w->keys = mixed_table_count(mixed_table_of(v->env, LMDB_DATA)) - w->tombs;
     w->hidden = load_hidden(v);
-    w->synced_commits = lmdb_env_commits(v->env);
+    if (w->inherited_commits == 0)
+        w->synced_commits = lmdb_env_commits(v->env);
     lmdb_reader_reset(v->env);
     vnode_measure(v, v->env);
     vnode_publish_numbers(v);
@@ -337,15 +338,20 @@ static int recognise(struct vnode *v, const struct vnode_conf *conf,
 }
 
 /* A killed worker may have left its last commit in the page cache. This run records that commit as durable, and frees
- * the journal that covers it. A commit that is on record already needs no sync. */
+ * the journal that covers it. A commit that is on record already needs no sync. On a full disk, the first job syncs instead. */
 static int sync_last_commit(struct vnode *v, const struct vnode_conf *conf,
                             const struct vnode_expected *expected)
 {
     uint64_t id = v->work.meta.id, commits = lmdb_env_commits(v->env);
     uint64_t durable = max_u64(expected->id == id ? expected->commits : 0,
                                commits_least(conf->commits, v->partition, id));
+    int err = commits == durable ? 0 : lmdb_write_sync(v->env);
 
-    return commits == durable ? 0 : lmdb_write_sync(v->env);
+    if (err != -ERR_DISKFULL || commits < durable)
+        return err;
+    v->work.inherited_commits = commits;
+    v->work.synced_commits = durable;
+    return 0;
 }
 
 /* Where the dots of this run begin. Numbers from start * STARTS_DOTS on belong to this start, unless a
@@ -411,8 +417,9 @@ static int open_steps(struct vnode *v, const struct vnode_conf *conf, bool creat
     if (err == -ERR_DISKFULL && as_expected)
         err = 0; /* it can be read; the first dot will ask for a block again */
     if (err == 0 && !as_expected)
-        err = vnode_write_id(conf->data_dir, v, conf->worker);
-    if (err == 0)
+        err = v->work.inherited_commits != 0 ? -ERR_DISKFULL
+                                             : vnode_write_id(conf->data_dir, v, conf->worker);
+    if (err == 0 && v->work.inherited_commits == 0)
         commits_note(conf->commits, v->partition, v->work.meta.id, lmdb_env_commits(v->env));
     return err;
 }
@@ -439,6 +446,7 @@ int vnode_open(struct vnode **out, const struct vnode_conf *conf, uint32_t parti
         free(v->work.leaves);
         v->work.leaves = NULL;
         v->want = 0;
+        v->work.inherited_commits = 0;
         err = quarantine(v, conf);
         if (err == 0)
             err = open_steps(v, conf, create, found);

@@ -107,6 +107,8 @@ struct vnode_work {
     bool reclaimed;       /* no more garbage can be freed before the rows change */
     struct runs_stats runs;
     uint64_t synced_commits; /* lmdb_env_commits() at the last sync */
+    /* The file's commits at the opening, if a full disk refused to sync the last of them. Otherwise 0. */
+    uint64_t inherited_commits;
     uint64_t sync_lsn; /* the journal must be synced up to here before the buffers are written */
     uint64_t flushed_records, flushed_bytes, dropped, corrupt;
     uint64_t next_expiry; /* earliest in the environment, 0: none */
