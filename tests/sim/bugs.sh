@@ -46,14 +46,14 @@ SYNC_LIES 40 : was answered with a write that was never stored
 BACKUP_KEEPS_ID 200 : node .* does not notice that its vnode of partition .* has been restored
 SENT_BEFORE_WRITTEN 40 : an object claims to have seen write .*, which nothing supersedes, and does not have it
 POWER_CUT_KEEPS_ID 40 : an object claims to have seen write .*, which nothing supersedes, and does not have it
-HORIZON_SKIPS_PEER 40 --repair : node .* purges a delete that node .* does not know
-LATE_IS_PURGED 150 --repair : node .* purges a delete that node .* does not know
+HORIZON_SKIPS_PEER 20@41 --repair : node .* purges a delete that node .* does not know
+LATE_IS_PURGED 20@41 --repair : node .* purges a delete that node .* does not know
 HORIZON_SURVIVES 6 --repair : answers a read without what others have
 DEAD_COMES_BACK 6 --repair : keeps a tombstone|has come back after it was deleted and purged
-AGREED_WITH_SKIPPED 6@38 --repair : node .* agrees with node .* as of a time when that had more
+AGREED_WITH_SKIPPED 6@38 --repair : node .* agrees with node .*, which does not have what it has
 AGREED_BEFORE_DURABLE 6 --repair : node .* says that it has what anti-entropy brought, and has not
 NO_SECOND_LOOK 40 --repair : anti-entropy brings node .* from node .* what it has had for long
-FOLD_DROPS_LEAF 6@9 --repair : write .*, which a fallback has kept for long, is not at node
+FOLD_DROPS_LEAF 6@9 --repair : node .* agrees with node .*, which does not have what it has
 LISTED_ONLY_MINE 6 --repair : node .* agrees with node .* as of a time when that had more
 NOTHING_COUNTS 6 --repair : answers a read without what others have
 AWAY_SERVES 6 --repair : answers a read without what others have
@@ -86,9 +86,9 @@ SHORT_LISTS_IGNORED rare --ring : reads a list in which only|a strict read does 
 YOUNGER_IS_DEAD 6 --repair : node .* drops as dead what nobody has deleted
 SENT_IS_HELD 6 : replicas 0 and .* differ after
 LATE_ACK_COUNTS 60 : node .* removes its hint for node .*, which does not have the object
-ONE_SIDE_LEARNS 6@13 : node .* agrees with node .* as of a time when that had more
+ONE_SIDE_LEARNS 6@13 : node .* agrees with node .*, which does not have what it has
 KNOWN_IS_DURABLE 6 : was answered with a write that was never stored
-OWN_EXECUTION_COUNTS 6 : write .* is back beside write .*, which has superseded its retry
+OWN_EXECUTION_COUNTS 6@28 --strings : write .* is back beside write .*, which has superseded its retry
 RETRY_COMES_BACK 40 : write .* is back beside write .*, which has superseded its retry
 STEP_TAKEN_BACK 150 --ring : node .* reads a list in which only .* of .* have write
 SHOWN_BEFORE_DURABLE 40 : a read that repairs first shows write .*, of which there are .* copies

@@ -506,10 +506,12 @@ void check_late(struct sim *s)
     sim_run_until(s, s->now + SEC(2));
     client_check_write(s, k, node, true);
     client_check_wait(s);
+    s->skips_census = s->options.seed % 2 == 1;
     sim_run_until(s, s->now + 2200 * s->hint_age_ms + s->repair_interval_us + SEC(1));
     cut_off(s, node, false);
     sim_run_until(s, s->now + 2 * s->repair_interval_us + SEC(5));
     expect_equal(s, "a late delete");
+    s->skips_census = false;
 }
 
 /* Does a read of this replica alone answer with this write? */
