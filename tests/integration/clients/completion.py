@@ -14,9 +14,9 @@ printf '%s\\n' "${COMPREPLY[@]}"
 """
 COMMANDS = ["backup", "cluster", "compact", "database", "export", "health", "import", "lock", "restore",
             "salvage", "top", "wait", "watch"]
-VERBS = ["archives", "clear", "commit", "force-recover", "force-remove", "force-remove-datacenter", "grow", "join",
-         "join-datacenter", "leave", "leave-datacenter", "plan", "replace", "shrink", "status", "superseded", "upgrade",
-         "weight"]
+VERBS = ["accept-loss", "archives", "clear", "commit", "force-recover", "force-remove", "force-remove-datacenter",
+         "grow", "join", "join-datacenter", "leave", "leave-datacenter", "plan", "replace", "shrink", "status",
+         "stop-waiting", "superseded", "upgrade", "weight"]
 
 
 def offered(line, cwd=None):
@@ -58,7 +58,7 @@ def a_command_adds_its_own_options():
 @case
 def the_value_of_an_option_is_not_taken_for_a_command():
     equal(offered("clockwise -p "), [])
-    equal(offered("clockwise -h backup --json --port = 7379 cluster st"), ["status"])
+    equal(offered("clockwise -h backup --json --port = 7379 cluster sta"), ["status"])
 
 
 @case
