@@ -230,6 +230,20 @@ static int renew_vnodes_of(struct store *s, uint32_t worker, unsigned how, bool 
     return err;
 }
 
+/* An old copy may hold keys that were deleted and purged since. The job that renews a vnode stores this standing. */
+static int mark_stale_vnodes_of(struct store *s, uint32_t worker)
+{
+    for (uint32_t p = 0; p < s->partitions; p++) {
+        int had = open_had(s, p, worker);
+
+        if (had < 0)
+            return had;
+        if (had > 0)
+            s->vnodes[p]->standing = s->vnodes[p]->work.meta.standing = STANDING_AWAY;
+    }
+    return 0;
+}
+
 /* Did it have any? 1, 0 or an error. */
 static int had_vnodes(const struct store *s, uint32_t worker)
 {
@@ -375,6 +389,10 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
         err = had;
     if (err == 0 && (had > 0 || r->lost_unknown || r->skipped > r->corrected))
         data_loss_note(s->data_dir, s->conf.runtime_dir);
+    bool is_copy = s->known.copy || boot_is_copy(s->data_dir, dir);
+
+    if (err == 0 && is_copy)
+        err = mark_stale_vnodes_of(s, worker);
     if (err == 0 && r->damaged > 0) {
         s->stats.corrupt_records += r->damaged;
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
@@ -383,7 +401,7 @@ int recover_journal(struct store *s, const char *dir, uint32_t worker, struct jo
     } else if (err == 0 && had > 0) {
         log_error("the journal of worker %u is gone", worker);
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
-    } else if (err == 0 && (s->known.copy || boot_is_copy(s->data_dir, dir))) {
+    } else if (err == 0 && is_copy) {
         log_warn("the journal of worker %u is a copy: it may be older than its vnodes", worker);
         err = renew_vnodes_of(s, worker, VNODE_RENEW, true);
     } else if (err == 0 && cut) {

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """A member notices that its disk has been reverted below the file system, and raises no false alarm."""
 import os
+import re
 import shutil
 import signal
 import struct
@@ -23,9 +24,9 @@ subprocess.run(["cc", "-shared", "-fPIC", "-o", LIBRARY, SOURCE], check=True)
 SAME_FILES = {"LD_PRELOAD": LIBRARY, "TEST_BIRTH": "none", "TEST_SAME_INODE": "1"}
 
 
-def start(*some: Node) -> None:
+def start(*some: Node, settings: str = SETTINGS) -> None:
     for node in some:
-        node.start(SEEDS, cluster=SETTINGS, env=SAME_FILES)
+        node.start(SEEDS, cluster=settings, env=SAME_FILES)
     for node in some:
         node.serves(3)
 
@@ -85,6 +86,7 @@ def recovers(node: Node, before: set[str]) -> None:
     node.logs(ALARM)
     eventually("all IDs are new", lambda: not ids(node.serves(3)) & before)
     wait_for_voters(nodes)
+    node.logs("all replicas on this node are in sync")
     equal(node.log().count("is marked as rolled back"), 1)
 
 
@@ -183,6 +185,34 @@ def a_new_node_at_the_address_of_a_member_raises_no_alarm() -> None:
     start(db3)
     wait_for_voters(nodes)
     assert ALARM not in db3.log()
+
+
+@case
+def an_update_on_a_reverted_node_revives_no_purged_key() -> None:
+    def purged(node: Node) -> int:
+        return int(re.search(rb"tombstones_purged:(\d+)", call(node, "INFO", "antientropy", database=0))[1])
+    settings = SETTINGS + "[limits]\nhint_age = 1s\nrepair_interval = 500ms\n[storage]\nflush_age = 200ms\n"
+    wipe_all(nodes)
+    start(*nodes, settings=settings)
+    for key in KEYS:
+        call(db3, "HSET", key, "old", 1, database=0)
+    db3.stop()
+    take_snapshot(db3)
+    Path(db3.data + ".snapshot", "in-touch").unlink(missing_ok=True)  # so the snapshot's age is unknown
+    start(db3, settings=settings)
+    for key in KEYS:
+        call(db3, "DEL", key, database=0)
+    await_marks(db3, [db1, db2])
+    eventually("the tombstones are purged", lambda: min(map(purged, (db1, db2))) >= len(KEYS))
+    db3.stop()
+    revert(db3)
+    db3.start(SEEDS, cluster=settings, env=SAME_FILES)
+    db3.logs("is marked as rolled back")
+    db3.logs("is up on")
+    for key in KEYS:
+        call(db3, "HSET", key, "new", 1, database=0)
+    for node in nodes:
+        equal([call(node, "HKEYS", key, database=0) for key in KEYS], [[b"new"]] * len(KEYS))
 
 
 @case
