@@ -169,8 +169,9 @@ bool round_gives_way(const struct antientropyd *a, uint32_t partition, const str
 struct agreement {
     struct node_id peer;
     uint64_t as_of_ms, taken_until_ms, learned_ms;
-    bool remote; /* the peer is in another data centre */
-    bool counts; /* for the watermark: remote_ended() */
+    bool remote;    /* the peer is in another data centre */
+    bool is_intact; /* exchange_peer_is_intact() */
+    bool counts;    /* for the watermark: remote_ended() */
 };
 void standing_agreed(struct antientropyd *a, uint32_t partition,
                      const struct repair_STATE_DONE *vnode, const struct agreement *with);

@@ -360,6 +360,7 @@ static void settle(struct session *s)
         .taken_until_ms = exchange_taken_until(s->exchange),
         .learned_ms = exchange_learned(s->exchange),
         .remote = s->remote,
+        .is_intact = exchange_peer_is_intact(s->exchange),
         .counts = remote_ended(&a->remote, &s->peer_id, s->exchange, datacenters_now())};
     bool ours = s->ours, gave = (s->mine.flags & EXCHANGE_SURPLUS) != 0;
 

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "store/fs/data_loss.h"
 #include "store/fs/touch.h"
 
 #include <inttypes.h>
@@ -185,8 +186,11 @@ static void review(struct antientropyd *a, uint32_t p, const struct repair_STATE
     if (vnode->standing != STANDING_WHOLE) {
         /* What the others had only in their write buffers was not compared. */
         if (horizon_complete(&v->taken, &a->view, walk, v->heard_ms, false) &&
-            remote_allows_in_sync(&a->remote, p))
+            remote_allows_in_sync(&a->remote, p)) {
+            if (v->peer_count > 0 && !v->has_intact_peer && vnode->horizon == 0)
+                data_loss_signal(a->conf.node.runtime_dir, DATA_LOSS_UNREPAIRED);
             ask_whole(a, p, vnode->vnode);
+        }
     } else if (a->index.other[p].count == 0) {
         move_horizon(a, p, vnode);
     }
@@ -205,6 +209,7 @@ void standing_agreed(struct antientropyd *a, uint32_t partition,
 
     if (v->agreed.vnode != vnode->vnode || with->as_of_ms > clock_wall_ms())
         return; /* of another vnode, or by a clock that has been set back meanwhile */
+    v->has_intact_peer |= with->is_intact;
     if (!with->remote && (with->counts || v->surplus))
         horizon_agreed(&v->agreed, vnode->vnode, &with->peer, with->as_of_ms);
     if (!with->remote)
@@ -298,10 +303,12 @@ static void tell(struct antientropyd *a, uint64_t not_whole)
         a->told.here = a->told.there = a->told.dead = 0;
         a->told.since_us = now;
     }
-    if (not_whole == 0 && (a->told.not_whole > 0 || a->told.made_whole))
+    if (not_whole == 0 && (a->told.not_whole > 0 || a->told.made_whole)) {
         log_notice("all replicas on this node are in sync");
-    else if (not_whole > a->told.not_whole)
+        data_loss_signal(a->conf.node.runtime_dir, DATA_LOSS_IN_SYNC);
+    } else if (not_whole > a->told.not_whole) {
         log_notice("%" PRIu64 " replicas on this node are incomplete; rebuilding them", not_whole);
+    }
     a->told.not_whole = not_whole;
     a->told.made_whole = false;
 }

@@ -45,6 +45,7 @@ void vnodes_heard(struct vnode_info *v, uint64_t id)
     horizon_reset(&v->agreed, id);
     horizon_reset(&v->taken, id);
     v->heard_ms = clock_wall_ms();
+    v->has_intact_peer = false;
 }
 
 int vnodes_snapshot(struct vnodes *v, uint32_t partition, uint64_t now_us, struct snapshot **out)

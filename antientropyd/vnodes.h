@@ -34,6 +34,7 @@ struct vnode_info {
     bool suspect;         /* a process has died of reading it: the worker looks first */
     uint8_t standing;     /* as last heard; enum standing */
     uint64_t heard_ms;    /* first heard of: it may lack what was accepted before */
+    bool has_intact_peer; /* it has agreed with a replica that has lost nothing */
     uint64_t flush_ms;    /* when its worker was asked last to write it back */
     bool surplus;         /* this node is no replica of it */
     /* What was damaged when it was read last: it is read again. */

@@ -525,6 +525,11 @@ uint32_t exchange_theirs_flags(const struct exchange *x)
     return x->theirs_flags;
 }
 
+bool exchange_peer_is_intact(const struct exchange *x)
+{
+    return (x->theirs_flags & EXCHANGE_WHOLE) != 0 || x->theirs_horizon_ms != 0;
+}
+
 bool exchange_peer_lacks_watermark(const struct exchange *x)
 {
     return x->peer_lacks_watermark;

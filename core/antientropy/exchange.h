@@ -239,6 +239,8 @@ bool exchange_is_led(const struct exchange *x);
 const struct exchange_side *exchange_mine(const struct exchange *x);
 uint32_t exchange_theirs_flags(const struct exchange *x);
 bool exchange_peer_lacks_watermark(const struct exchange *x); /* known only if the trees differ */
+/* The peer has lost nothing: it is in sync, or it is stale and still has its watermark. */
+bool exchange_peer_is_intact(const struct exchange *x);
 uint64_t exchange_theirs_topology(const struct exchange *x);
 const struct exchange_progress *exchange_theirs_progress(const struct exchange *x);
 uint32_t exchange_number(const struct exchange *x);

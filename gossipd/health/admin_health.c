@@ -135,12 +135,13 @@ static void check_lost_data(struct health *h)
         if (h->report[i] != NULL && (h->report[i]->problems & REPORT_LOST_DATA) != 0)
             admin_finding_name(&names, h->view.members[i].name);
     if (names.count > 0)
-        admin_finding_add(h, HEALTH_DEGRADED, SAFE,
-                          "%s may have lost acknowledged writes of database 0, and no other "
-                          "replica has them: the log there names the missing or damaged files. "
-                          "Restore a backup if you need them, and then run there: clockwise "
-                          "cluster accept-loss",
-                          admin_finding_names(&names));
+        admin_finding_add(
+            h, HEALTH_DEGRADED, SAFE,
+            "%s may have lost acknowledged writes of database 0, and no intact "
+            "replica was there to repair them: the log there names the missing or damaged files. "
+            "Restore a backup if you need them, and then run there: clockwise "
+            "cluster accept-loss",
+            admin_finding_names(&names));
 }
 
 /* A restart may be the cure, so a failed reload does not hold up a rolling restart. */

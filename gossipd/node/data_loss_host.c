@@ -47,16 +47,30 @@ static void on_saved(void *unused, int rc)
                     loss.data_dir, err_text(rc));
 }
 
+static void judge(struct gossipd *g)
+{
+    const char *dir = g->conf.node.runtime_dir;
+    /* In the reverse order of their causes, so that no signal is seen without an earlier one. */
+    bool is_in_sync = data_loss_take_signal(dir, DATA_LOSS_IN_SYNC);
+    bool is_unrepaired = data_loss_take_signal(dir, DATA_LOSS_UNREPAIRED);
+
+    loss.has_notice |= data_loss_take_signal(dir, DATA_LOSS_NOTICE);
+    if (!loss.has_notice)
+        return;
+    bool is_used = g->conf.cluster.db0_mode != CONF_DB0_LINEARIZABLE;
+    bool is_lost = is_used && (is_unrepaired || has_one_copy(&g->view));
+
+    if (is_used && !is_lost && !is_in_sync)
+        return;
+    loss.has_notice = false;
+    loss.is_unsaved = true;
+    loss.has_loss |= is_lost;
+}
+
 static void step(struct gossipd *g)
 {
-    const struct ring_view *v = &g->view;
-
-    loss.has_notice |= data_loss_take_signal(g->conf.node.runtime_dir);
-    if (loss.has_notice && v->epoch != 0) {
-        loss.has_notice = false;
-        loss.is_unsaved = true;
-        loss.has_loss |= g->conf.cluster.db0_mode != CONF_DB0_LINEARIZABLE && has_one_copy(v);
-    }
+    if (g->view.epoch != 0)
+        judge(g);
     if (!loss.is_unsaved || loss.aside.busy)
         return;
     if (!loss.is_open)
@@ -77,7 +91,7 @@ void data_loss_host_start(struct gossipd *g)
 {
     file_path(loss.data_dir, "%s", g->conf.node.data_dir);
     /* A signal may be left from another data directory. A worker writes the notice first, so none is missed. */
-    (void)data_loss_take_signal(g->conf.node.runtime_dir);
+    (void)data_loss_take_signal(g->conf.node.runtime_dir, DATA_LOSS_NOTICE);
     loss.has_notice = data_loss_has_notice(loss.data_dir);
     loss.has_loss = data_loss_has_record(loss.data_dir);
     on_timer(g);

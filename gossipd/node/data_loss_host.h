@@ -1,5 +1,5 @@
 /* Decides whether a worker's notice of lost data becomes a record (store/fs/data_loss.h). It does if the ring has only one copy of each
- * key. Otherwise the vnodes are out of sync until anti-entropy has repaired them, and the notice is deleted.
+ * key, or if anti-entropy finds no intact replica for a vnode. Otherwise the notice is deleted once all vnodes are in sync.
  * A background thread does all work on the disk. Runs in gossipd. */
 #ifndef CLOCKWISE_GOSSIPD_NODE_DATA_LOSS_HOST_H
 #define CLOCKWISE_GOSSIPD_NODE_DATA_LOSS_HOST_H

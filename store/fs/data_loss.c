@@ -12,6 +12,10 @@
 #define RECORD "data-loss"
 #define NOTICE "data-loss.new"
 
+static const char *const signal_names[] = {[DATA_LOSS_NOTICE] = NOTICE,
+                                           [DATA_LOSS_UNREPAIRED] = "data-loss.unrepaired",
+                                           [DATA_LOSS_IN_SYNC] = "data-loss.in-sync"};
+
 static bool has_file(const char *dir, const char *name)
 {
     char path[FILE_PATH];
@@ -42,22 +46,32 @@ static int set_file_durably(const char *dir, const char *name, bool exists)
     return err != 0 ? err : file_sync_dir(dir);
 }
 
-void data_loss_note(const char *data_dir, const char *runtime_dir)
+static void log_failure(const char *dir, const char *name, int err)
 {
-    int disk_err = set_file_durably(data_dir, NOTICE, true);
-    int signal_err = runtime_dir != NULL ? set_file(runtime_dir, NOTICE, true) : 0;
-
-    if (disk_err != 0 || signal_err != 0)
-        log_error("cannot create %s/" NOTICE ", so health may not report the lost data: %s",
-                  disk_err != 0 ? data_dir : runtime_dir,
-                  err_text(disk_err != 0 ? disk_err : signal_err));
+    if (err != 0)
+        log_error("cannot create %s/%s, so health may not report lost data: %s", dir, name,
+                  err_text(err));
 }
 
-bool data_loss_take_signal(const char *runtime_dir)
+void data_loss_note(const char *data_dir, const char *runtime_dir)
+{
+    log_failure(data_dir, NOTICE, set_file_durably(data_dir, NOTICE, true));
+    if (runtime_dir == NULL)
+        return;
+    (void)data_loss_take_signal(runtime_dir, DATA_LOSS_IN_SYNC); /* it is about an earlier loss */
+    data_loss_signal(runtime_dir, DATA_LOSS_NOTICE);
+}
+
+void data_loss_signal(const char *runtime_dir, enum data_loss_signal which)
+{
+    log_failure(runtime_dir, signal_names[which], set_file(runtime_dir, signal_names[which], true));
+}
+
+bool data_loss_take_signal(const char *runtime_dir, enum data_loss_signal which)
 {
     char path[FILE_PATH];
 
-    file_path(path, "%s/" NOTICE, runtime_dir);
+    file_path(path, "%s/%s", runtime_dir, signal_names[which]);
     return unlink(path) == 0;
 }
 

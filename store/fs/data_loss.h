@@ -1,14 +1,14 @@
 /* Remembers that database 0 may have lost acknowledged writes on this node, because a file was missing or unreadable.
  *
- * A vnode without another replica declares itself in sync, so nothing else would show the loss. A worker cannot know at its start
- * whether there is another replica. So it leaves a notice, and gossipd decides (gossipd/node/data_loss_host.h). The files are empty,
+ * A vnode declares itself in sync even if no other replica has what it lost, so nothing else would show the loss. A worker cannot know
+ * whether there is such a replica. So it leaves a notice, and gossipd decides (gossipd/node/data_loss_host.h). The files are empty,
  * so that a full disk takes them:
  *
- *   DATA_DIR/data-loss.new      a worker's notice
- *   RUNTIME_DIR/data-loss.new   the same, where gossipd can look without waiting for the disk
- *   DATA_DIR/data-loss          the record of a loss that no replica repairs, until an operator accepts it
+ *   DATA_DIR/data-loss.new    a worker's notice
+ *   DATA_DIR/data-loss        the record of a loss that no replica repairs, until an operator accepts it
+ *   RUNTIME_DIR/data-loss.*   the signals, which gossipd can take without waiting for the disk
  *
- * All functions block, except that data_loss_take_signal() uses only the runtime directory. */
+ * All functions block, except those for signals. */
 #ifndef CLOCKWISE_STORE_FS_DATA_LOSS_H
 #define CLOCKWISE_STORE_FS_DATA_LOSS_H
 
@@ -17,8 +17,17 @@
 /* Leave a notice. Call it before the evidence of the loss is destroyed. `runtime_dir` may be NULL. It logs a failure. */
 void data_loss_note(const char *data_dir, const char *runtime_dir);
 
-/* Has a worker left a notice since the last call? */
-bool data_loss_take_signal(const char *runtime_dir);
+enum data_loss_signal {
+    DATA_LOSS_NOTICE,     /* a worker has left a notice */
+    DATA_LOSS_UNREPAIRED, /* a vnode is in sync again, but with no replica that was intact */
+    DATA_LOSS_IN_SYNC     /* all vnodes of the node are in sync again */
+};
+
+/* It logs a failure. */
+void data_loss_signal(const char *runtime_dir, enum data_loss_signal which);
+
+/* Has that signal been sent since the last call? */
+bool data_loss_take_signal(const char *runtime_dir, enum data_loss_signal which);
 
 bool data_loss_has_notice(const char *data_dir);
 bool data_loss_has_record(const char *data_dir);

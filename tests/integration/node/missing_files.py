@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Files of a stopped node are deleted. A single node reports the loss, and a cluster repairs it."""
+"""Files of a stopped node are deleted. A cluster repairs the loss from an intact replica, or else reports it."""
 import glob
 import os
 import re
@@ -141,9 +141,26 @@ def a_cluster_repairs_the_loss_without_an_operator():
     restart_without(three, "kill", LOSSES["the oldest segment"])
     assert "are missing" in three.log(1)
     await_ok(three)
+    eventually("the notice is deleted", lambda: not files(three, "data-loss*"))
     for k in (2, 3):
         three.run("kill", k)
     eventually("node 1 has every key", lambda: all(reply == VALUE for reply in read(three)))
+    three.destroy()
+
+
+@case
+def a_cluster_reports_a_file_that_all_replicas_have_lost():
+    three, nodes = Cluster(nodes=3, workers=1, options=OPTIONS), (1, 2, 3)
+    write(three)
+    for k in nodes:
+        three.run("kill", k)
+        for path in glob.glob(os.path.join(three.data_dir(k), "journal/0/0*.wal")):
+            os.unlink(path)
+    for k in nodes:
+        three.run("start", k, "--no-wait")
+    eventually("health reports the loss", lambda: LOSS in health(three))
+    eventually("the loss is accepted",
+               lambda: all([three.clockwise(k, "accept-loss")[0] == 0 for k in nodes]) and health(three)[:2] == "OK")
 
 
 finish()
