@@ -32,8 +32,8 @@ static unsigned long long count_tombstones(const struct health *h)
 void tombstone_health_check(struct gossipd *g, struct health *h)
 {
     static const char *const remedies[CAUSES] = {
-        [CAUSE_CUT] = "reconnect that data centre, or give up its data with clockwise cluster "
-                      "force-remove-datacenter NAME",
+        [CAUSE_CUT] = ("reconnect that data centre, or give up its data with clockwise cluster "
+                       "force-remove-datacenter NAME"),
         [CAUSE_DOWN] =
             "start the node, or give up its data with clockwise cluster force-remove NODE",
         [CAUSE_SILENT] = "check the repair port and the log there",

@@ -10,7 +10,8 @@
 #include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
 
-enum { MEMBERS = 6, FIRST_NEW = 3, CHANGE = 3, COMPLETED = 4, STEP_US = 10000 };
+#define MEMBERS 6
+enum { FIRST_NEW = 3, CHANGE = 3, COMPLETED = 4, STEP_US = 10000 };
 
 static const struct quorum_rule strict = {.n = 3, .r = 2, .w = 2};
 static const struct quorum_rule sloppy = {.n = 3, .r = 2, .w = 2, .sloppy = true};
