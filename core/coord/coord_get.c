@@ -261,7 +261,12 @@ static int have_whole(struct coord *c, struct request *r)
         c->object = hold_bytes(&c->holds, &r->old, c->scratch_b);
         return c->object.len > 0 ? 0 : -ERR_NOMEM;
     }
-    rc = c->host.load(c->host.arg, r->partition, &r->pos, key_of(c, r), &c->object, &c->last_lsn);
+    /* The others may have purged the key that a stale replica still has. */
+    if (r->u.get.whole == 0 && coord_standing(c, r->partition, &(uint64_t){0}) == STANDING_AWAY)
+        rc = -ERR_NOTFOUND;
+    else
+        rc = c->host.load(c->host.arg, r->partition, &r->pos, key_of(c, r), &c->object,
+                          &c->last_lsn);
     if (rc == -ERR_NOTFOUND || rc == -ERR_CORRUPT || (rc == -ERR_IO && r->u.get.whole == 0)) {
         /* Unreadable, and nobody else had anything: that is nothing, as far as R replicas know. */
         c->object = slice_of(NULL, 0);

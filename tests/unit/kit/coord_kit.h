@@ -52,6 +52,7 @@ struct kit_node {
     uint32_t hint_count;
     uint64_t vnode, dots, lsn, durable;
     uint64_t horizon_ms;
+    enum standing standing;
     uint32_t set_aside; /* objects */
     int store_error, load_error, dot_error, remote_hint_error, fetch_error;
     bool cold;            /* no record is in memory */
@@ -257,7 +258,7 @@ static inline int kit_standing(void *arg, uint32_t partition, uint64_t *horizon_
 
     (void)partition;
     *horizon_ms = n->horizon_ms;
-    return STANDING_WHOLE;
+    return (int)n->standing;
 }
 
 static inline void kit_set_aside(void *arg, struct slice object)
