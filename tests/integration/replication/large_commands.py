@@ -10,7 +10,7 @@ from lib_paged import OPTIONS, await_agreement, configure, fill, member, primari
 
 MEMBERS = int(os.environ.get("MEMBERS", 120_000))
 NODES = (1, 2, 3)
-cluster = Cluster(nodes=3, workers=1, options=OPTIONS)
+cluster = Cluster(nodes=3, workers=1, options=(*OPTIONS, "repair_interval=60s"))  # configure() needs the line
 r = cluster.redis(1, timeout=300)
 
 
