@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/paths.h"
 #include "base/rand.h"
+#include "base/shell.h"
 #include "store/fs/file.h"
 #include "store/fs/protocol_file.h"
 #include "store/fs/state_file.h"
@@ -186,7 +187,7 @@ static int load_or_make(const char *dir, const char *copy, struct node_id *out, 
         snprintf(error, error_size,
                  "%s is damaged: it must hold the node ID as 32 hexadecimal digits; run "
                  "clockwise salvage --data-dir %s",
-                 path, dir);
+                 path, SHELL_QUOTED(dir));
         return -ERR_CORRUPT;
     }
     if (errno != ENOENT)

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/rand.h"
+#include "base/shell.h"
 #include "core/ring/ring.h"
 #include "ipc/msg_codec.h"
 #include "ipc/sockaddr.h"
@@ -332,6 +333,6 @@ int standalone_check_catalog(const struct conf *c, char *error, size_t error_siz
     snprintf(error, error_size,
              "%s/" CATALOG_FILE " is damaged, and no other node has the users and functions: run "
              "clockwise salvage --data-dir %s",
-             dir, dir);
+             dir, SHELL_QUOTED(dir));
     return -ERR_CORRUPT;
 }

@@ -48,7 +48,9 @@ bool subcommand_parse_duration(const char *text, uint64_t *out_us)
     static const struct unit units[] = {{"", 1e6},     {"ms", 1e3},   {"s", 1e6}, {"m", 60e6},
                                         {"min", 60e6}, {"h", 3600e6}, {NULL, 0}};
 
-    return parse_with_unit(text, units, 1e9, out_us);
+    /* To systemd and rclone, M is a month. */
+    return strcmp(text + strspn(text, "0123456789. "), "M") != 0 &&
+           parse_with_unit(text, units, 1e9, out_us);
 }
 
 bool subcommand_parse_bytes(const char *text, uint64_t *out)

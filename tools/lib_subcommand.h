@@ -40,7 +40,7 @@ struct subcommand {
 int subcommand_usage(const char *name, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 
-/* Parses 90, 90s, 250ms, 1.5m or 2h. */
+/* Parses 90, 90s, 250ms, 1.5m or 2h, but not 1M. */
 bool subcommand_parse_duration(const char *text, uint64_t *out_us);
 
 /* Parses a byte count: 4096, 64kb, 1.5mb or 2gb, in powers of 1024. The "b" is optional. */

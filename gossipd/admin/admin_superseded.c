@@ -1,6 +1,7 @@
 /* `clockwise cluster superseded`: lists and deletes the copies of all nodes. See gossipd/node/superseded.h. */
 #include "gossipd/admin/admin.h"
 
+#include "base/shell.h"
 #include "gossipd/node/superseded.h"
 #include "store/fs/file.h"
 #include "store/group/disk_superseded.h"
@@ -49,7 +50,7 @@ static void print_copies(const struct gossipd *g, const struct health *h, FILE *
         disk_superseded_path(path, g->conf.node.data_dir, db, failover);
         fprintf(out,
                 "to read this node's copy of database %u: clockwise backup --data-dir %s TARGET\n",
-                db, path);
+                db, SHELL_QUOTED(path));
     }
     if (all != own)
         fputs("to read another node's copy, run this command there\n", out);

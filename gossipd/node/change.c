@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/shell.h"
 #include "core/member/member_leaver.h"
 #include "gossipd/node/gossipd.h"
 #include "store/fs/file.h"
@@ -92,7 +93,7 @@ _Noreturn void gossipd_refuse_id(struct gossipd *g, const char *how)
     groups_warn_of_keys(g);
     log_error(
         "to save the data that this node still holds, run: clockwise backup --data-dir %s TARGET",
-        g->conf.node.data_dir);
+        SHELL_QUOTED(g->conf.node.data_dir));
     child_status(&g->child, "this node %s", how);
     child_give_up(&g->child, CHILD_EXIT_REFUSED,
                   "this node %s, and its node ID cannot be reused. To join again, start with an "

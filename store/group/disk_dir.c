@@ -8,6 +8,7 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "base/shell.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/state_file.h"
@@ -349,7 +350,7 @@ void disk_dir_copy_log(const char *data_dir, struct group_id group, uint64_t fir
         return;
     if (copy_file(dir, to, "control") && copy_newest_segments(dir, to, first_needed))
         log_notice("%s: a copy of the damaged log is in %s; " DISK_SALVAGE_ADVICE,
-                   group_name(group).text, to, data_dir);
+                   group_name(group).text, to, SHELL_QUOTED(data_dir));
     else
         file_remove_dir(to);
 }

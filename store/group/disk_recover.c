@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/shell.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/identity.h"
 #include "store/group/disk_former_vote.h"
@@ -198,7 +199,7 @@ static int open_rows(struct disk_replica *r, struct disk_state *state)
                   err == -ERR_NOTFOUND ? "missing"
                   : err != 0           ? "damaged"
                                        : "older than the log",
-                  r->store->data_dir);
+                  SHELL_QUOTED(r->store->data_dir));
         r->rows->error = -ERR_CORRUPT;
     }
     r->rows->applied = flushed->applied;

@@ -1,5 +1,6 @@
 /* The times that restore --at accepts and refuses (tools/backup/format/point_time.h). */
 #include "tools/backup/format/point_time.h"
+#include "tools/lib_subcommand.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -74,6 +75,7 @@ static void nonsense_is_refused(void **state)
     (void)state;
     ALL("does not exist", "2026-03-29 02:30", "2026-02-29 10:00", "2026-13-01 10:00",
         "Mon 2026-12-31 10:00");
+    ALL("minutes or months", "1M ago", "-1M", "2 M ago", "1M2d ago", "1h 5M ago");
     ALL("mixes a time and a span", "14:05 -10min", "14:05-10m", "today 14:05 +2 hours",
         "14:05 - 1 day", "14:05 UTC-10sec", "14:05+01:00 -30 mins");
     ALL("is not a time", "14:05 -1 month", "14:05 -10mnts", "14:05 -20");
@@ -92,6 +94,9 @@ static void a_span_needs_a_clear_unit(void **state)
     assert_false(point_time_parse_span("7", &ms));
     assert_false(point_time_parse_span("-7d", &ms));
     assert_false(point_time_parse_span("6M", &ms));
+    assert_true(point_time_parse_span("6 MIN", &ms));
+    assert_false(subcommand_parse_duration("6 M", &ms));
+    assert_true(subcommand_parse_duration("6m", &ms));
 }
 
 int main(void)

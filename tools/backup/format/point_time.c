@@ -144,16 +144,21 @@ static bool take_span(const char **at, uint64_t *span_ms)
     return *at != start;
 }
 
+/* To systemd and rclone, M is a month. */
+static bool has_capital_m(const char *span)
+{
+    for (const char *m = span; (m = strchr(m, 'M')) != NULL; m++)
+        if (!isalpha((unsigned char)m[1]))
+            return true;
+    return false;
+}
+
 bool point_time_parse_span(const char *text, uint64_t *span_ms)
 {
     char plain[TEXT_MOST] = "";
     const char *at = plain;
 
-    /* To systemd and rclone, M is a month. */
-    for (const char *m = text; (m = strchr(m, 'M')) != NULL; m++)
-        if (!isalpha((unsigned char)m[1]))
-            return false;
-    return normalize(text, plain) && take_span(&at, span_ms) && *at == '\0';
+    return !has_capital_m(text) && normalize(text, plain) && take_span(&at, span_ms) && *at == '\0';
 }
 
 /* Dates and times of day. */
@@ -396,7 +401,10 @@ const char *point_time_parse(const char *text, uint64_t now_ms, uint64_t oldest_
             ? take_span(&at, &span_ms)
             : take_word(&at, "now") || (take_span(&at, &span_ms) && take_word(&at, "ago"))) {
         *time_ms = span_ms < now_ms ? now_ms - span_ms : 0;
-        return *at == '\0' ? NULL : NOT_A_TIME;
+        return *at != '\0'           ? NOT_A_TIME
+               : has_capital_m(text) ? "is ambiguous, because M can mean minutes or months: write "
+                                       "m, or a number of days"
+                                     : NULL;
     }
     for (at = plain; *at != '\0';) {
         if (f.has_clock && is_arithmetic(at))

@@ -1,10 +1,9 @@
 /* Tells the operator what a restore does with the users, and which command finishes the job. See restore_users.h. */
+#include "base/shell.h"
 #include "tools/backup/format/point_time.h"
 #include "tools/backup/restore/restore_users.h"
 
 #include <stdio.h>
-
-#define SHELL_SAFE "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-+./:@,"
 
 /* Messages are built without checks. Without memory, a message is cut short. */
 static const char *text_of(struct buf *text)
@@ -22,13 +21,7 @@ static void add_name(struct buf *list, const struct user *user)
 
 static void add_word(struct buf *command, const char *word)
 {
-    bool quoted = word[0] == 0 || word[strspn(word, SHELL_SAFE)] != 0;
-
-    (void)buf_printf(command, quoted ? " '" : " ");
-    for (; *word != 0; word++)
-        (void)(*word == '\'' ? buf_printf(command, "'\\''") : buf_append(command, word, 1));
-    if (quoted)
-        (void)buf_printf(command, "'");
+    (void)buf_printf(command, " %s", SHELL_QUOTED(word));
 }
 
 static void add_option(struct buf *command, const char *option, const char *value)
