@@ -88,6 +88,8 @@ static void fill_node(const struct worker *w, struct worker_info *info)
     if (w->engine.wall_ms > view.started_ms)
         info->uptime_s = (w->engine.wall_ms - view.started_ms) / 1000u;
     snprintf(info->config_file, sizeof info->config_file, "%s", view.config_file);
+    for (char *at = info->config_file; (at = strpbrk(at, "\r\n")) != NULL;)
+        *at = '_'; /* INFO has one line for each field */
 }
 
 /* Do all workers of this node serve, and reach all workers of the members believed up? */

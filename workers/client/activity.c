@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/number.h"
 
+#include <ctype.h>
 #include <string.h>
 
 void activity_init(struct activity *a)
@@ -105,8 +106,14 @@ static struct activity_error *error_of(struct activity_error *list, const char *
 
 void activity_errors(struct activity_error list[ACTIVITY_ERRORS], const char *text, uint64_t count)
 {
-    size_t len = strcspn(text, " ");
-    struct activity_error *e = error_of(list, text, len < ACTIVITY_KIND ? len : ACTIVITY_KIND - 1);
+    char kind[ACTIVITY_KIND];
+    size_t len = 0;
+
+    /* A script chooses the text, and the kind becomes the name of a field in INFO. */
+    for (; len < sizeof kind - 1 && strchr(" \r\n", text[len]) == NULL; len++)
+        kind[len] = isgraph((uint8_t)text[len]) && strchr("#:,=", text[len]) == NULL ? text[len]
+                                                                                     : (char)'_';
+    struct activity_error *e = error_of(list, kind, len);
 
     if (e == NULL)
         e = error_of(list, "ERR", 3);

@@ -184,6 +184,19 @@ static void errors_are_counted_by_their_first_word(void **state)
     EXPECT("INFO errorstats", "$14\r\n# Errorstats\r\n\r\n");
 }
 
+static void the_kind_of_an_error_fits_the_name_of_a_field(void **state)
+{
+    struct activity_error list[ACTIVITY_ERRORS] = {0};
+
+    (void)state;
+    activity_errors(list, "BUSY\r\n", 1);
+    activity_errors(list, "BUSY now", 1);
+    activity_errors(list, "#a:b=c,d\t\xc2\x85\nrole:slave", 1);
+    assert_string_equal(list[0].kind, "BUSY");
+    assert_int_equal(list[0].count, 2);
+    assert_string_equal(list[1].kind, "_a_b_c_d___");
+}
+
 static void kinds_of_errors_are_bounded(void **state)
 {
     struct activity_error list[ACTIVITY_ERRORS] = {0};
@@ -214,6 +227,7 @@ int main(void)
         T(a_watcher_that_does_not_read_misses_lines_and_holds_little),
         T(so_many_may_watch_and_no_more),
         T(errors_are_counted_by_their_first_word),
+        T(the_kind_of_an_error_fits_the_name_of_a_field),
         T(kinds_of_errors_are_bounded),
     };
 
