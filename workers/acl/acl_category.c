@@ -69,6 +69,9 @@ bool acl_category_has(int category, const struct command *c)
 
 bool acl_category_denies(int category, const struct command *c)
 {
-    return acl_category_has(category, c) ||
-           (c->flags & CMD_WRITE && strcmp(categories[category].name, "write") == 0);
+    const char *name = categories[category].name;
+
+    return acl_category_has(category, c) || (c->flags & CMD_WRITE && strcmp(name, "write") == 0) ||
+           (c->flags & CMD_FILTERS_KEYS &&
+            (strcmp(name, "read") == 0 || strcmp(name, "keyspace") == 0));
 }

@@ -12,7 +12,8 @@ int acl_category_find(struct slice name);
 
 bool acl_category_has(int category, const struct command *c);
 
-/* Does "-@category" take the command away? "-@write" also takes the administrative writes, which "+@write" does not grant. */
+/* Does "-@category" take the command away? "-@write" also takes the administrative writes, which "+@write" does not grant.
+ * Likewise, "-@read" and "-@keyspace" take the change stream. */
 bool acl_category_denies(int category, const struct command *c);
 
 #endif

@@ -84,7 +84,8 @@ static inline bool command_may_write(const struct command *c)
 /* Is it in the ACL category @read? As in Redis, EVAL_RO is not. Nor is an administrative command. */
 static inline bool command_is_read(const struct command *c)
 {
-    return (c->flags & (CMD_READONLY | CMD_SCRIPT | CMD_ADMIN)) == CMD_READONLY;
+    return (c->flags & (CMD_READONLY | CMD_SCRIPT | CMD_ADMIN)) == CMD_READONLY &&
+           !(c->acl & ACL_ADMIN);
 }
 
 /* Is it in @write? An administrative command is not, unless key patterns confine it, as they do PFDEBUG. */

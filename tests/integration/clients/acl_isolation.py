@@ -81,6 +81,39 @@ def every_command_is_classified_and_allowed_only_to_the_users_of_its_class():
 
 
 @case
+def only_a_user_with_the_right_to_the_change_stream_sees_deleted_values():
+    use(1)
+    admin.pipeline([("SET", "token", "deleted-value"), ("DEL", "token")])
+    for rules in "+@read", "+@keyspace", "+@all -@dangerous", "+@all -@admin", "+@all -@read", "+@all -@keyspace":
+        with login(1, "~*", *rules.split(), "+select") as r:
+            assert str(r.pipeline([("CW.CHANGES", 0)])[0]).startswith("NOPERM"), rules
+    with login(1, "~*", "+@read", "-@dangerous", "+cw.changes") as r:
+        assert "deleted-value" in str(r("CW.CHANGES", 0))
+
+
+@case
+def no_read_command_shows_a_deleted_value_or_element():
+    names = [name.decode().split("|") for name in admin("ACL", "CAT", "read")]
+    shapes = [(), (0,), (0, -1), ("-", "+"), ("-inf", "+inf"), ("field",), (9,), ("FULL",)]
+    for database in 0, 1:
+        use(database)
+        admin.pipeline([command.split() for command in (
+            "SET gone deleted", "DEL gone", "SET string deleted", "SET string kept",
+            "HSET hash field deleted other kept", "HDEL hash field",
+            "SADD set deleted kept", "SREM set deleted", "ZADD zset 1 deleted 2 kept",
+            "ZREM zset deleted", "RPUSH list deleted kept", "LPOP list",
+            "XADD stream 1 f kept", "XADD stream 2 f deleted",
+            "XGROUP CREATE stream g 0", "XREADGROUP GROUP g c STREAMS stream >", "XDEL stream 2")])
+        with login(database, "~*", "+@read") as r:
+            reads = [(*name, key, *shape) for name in names for shape in shapes
+                     for key in (0, "gone", "string", "hash", "set", "zset", "list", "stream")]
+            replies = [str(reply).replace("max-deleted", "") for reply in r.pipeline(reads)]
+        equal([words for words, reply in zip(reads, replies) if "deleted" in reply and "help" not in words], [])
+        assert sum("kept" in reply for reply in replies) > 10
+        admin("FLUSHDB")
+
+
+@case
 def an_application_neither_configures_nor_flushes_a_database():
     use(1)
     admin("SET", "order:1", 1)

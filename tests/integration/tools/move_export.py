@@ -151,6 +151,8 @@ def following_refuses_what_it_cannot_do_before_it_deletes_a_key():
         tool(1, [url(port), "--follow", "--db", 3], "has keys; with --replace")
         tool(1, [url(cluster.port(1), 3), "--follow", "--replace"], "must be Redis or Valkey")
         tool(64, [url(port), "--follow", "--nodes", "a,,b"])
+        cluster.retry(1, 0, "ACL", "SETUSER", "follower", "on", ">pw", "~*", "+@read", "+select", "+info")
+        tool(1, [url(port), "--follow", "--replace", "--db", 3, "--user", "follower", "-a", "pw"], "+cw.changes")
         with empty(0), empty(3) as source, Exporter(cluster, url(port), "--all-databases") as exporter:
             exporter.says("caught up")
             source("SET", "new", 1)

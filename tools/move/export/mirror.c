@@ -86,6 +86,15 @@ static void init_mirror(struct mirror *m, const struct copy *total, uint32_t fro
     m->streams.entry_bytes = sizeof(struct name_entry);
 }
 
+/* Ask before the target is emptied. The server checks the user's rights before the revision, so it reads no change. */
+static bool denies_changes(struct server *source)
+{
+    const struct reply *reply;
+
+    return pipeline_call(&source->pipe, &reply, "CW.CHANGES", "none", NULL) == 0 &&
+           reply_is_error(reply, "NOPERM");
+}
+
 /* With --all-databases, it passes over one that cannot be followed, which is a failure if that has keys. */
 static void add_mirror(struct mirrors *set, uint32_t from, uint32_t to)
 {
@@ -101,6 +110,8 @@ static void add_mirror(struct mirrors *set, uint32_t from, uint32_t to)
         rc = server_fail(source, -ERR_INVAL,
                          "--follow needs a linearizable database, and database 0 is available; "
                          "pause its writers and export it without --follow");
+    if (rc == 0 && denies_changes(source))
+        rc = server_fail(source, -ERR_INVAL, "to follow, the user needs the ACL rule +cw.changes");
     if (rc == 0) {
         last = &m->copy.target;
         rc = server_open(last);
