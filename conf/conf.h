@@ -33,6 +33,9 @@
 /* Exit status for a configuration that cannot be used (EX_CONFIG). */
 #define CONF_EXIT 78
 
+/* Starts an entry of a list of hosts that is skipped if the host lacks it. */
+#define CONF_OPTIONAL '-'
+
 struct conf_hosts {
     uint32_t count;
     char at[CONF_BINDS][CONF_HOST];

@@ -4,14 +4,25 @@
 #include "base/err.h"
 #include "base/paths.h"
 #include "base/rand.h"
+#include "base/words.h"
 #include "conf/conf_redis.h"
 #include "conf/value.h"
 
+#include <ctype.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+
+#define BLANKS " \t\r\n"
+
+/* The words of one flag, joined by spaces. */
+struct value {
+    char text[CONF_VALUE];
+    size_t len; /* may exceed the text */
+    unsigned words;
+};
 
 /* KEY or SECTION-KEY. Only `name` is in two sections, and alone it means the node's. */
 static int find_key(const char *name)
@@ -80,44 +91,118 @@ static int store(struct conf_flags *f, int key, const char *name, const char *va
     return 0;
 }
 
-/* Values such as -1 and -::1 are no options. */
+/* Values such as -1, and optional addresses such as -::1 and -fd00::1, are no options. */
 static bool is_option(const char *word)
 {
-    return word[0] == '-' && strchr("0123456789:", word[1]) == NULL;
+    return word[0] == '-' && strchr("0123456789*", word[1]) == NULL &&
+           word[1 + strspn(word + 1, "0123456789abcdefABCDEF")] != ':';
 }
 
-/* Take the flag in words[0] with its value. Returns the number of words used, or -ERR_INVAL. */
-static int take_flag(struct conf_flags *f, const char *name, char **words, char error[CONF_ERROR])
+/* Does a word of the text start with "--", or with a typographic dash (U+2010 to U+2015, U+2212) and a letter? */
+static bool contains_flag(const char *text)
 {
-    int key = find_key(name), used = 1;
-    bool is_secret = key >= 0 ? conf_key_is_secret((unsigned)key) : strstr(name, "auth") != NULL;
-    char *first = strpbrk(words[0], "= "), value[CONF_VALUE];
+    for (; *(text += strspn(text, BLANKS)) != 0; text += strcspn(text, BLANKS)) {
+        bool dash = strncmp(text, "\xe2\x88\x92", 3) == 0 ||
+                    (strncmp(text, "\xe2\x80", 2) == 0 && (uint8_t)text[2] >= 0x90 &&
+                     (uint8_t)text[2] <= 0x95);
 
-    if (first == NULL && (words[1] == NULL || strncmp(words[1], "--", 2) == 0))
-        return strcmp(name, "save") == 0 ? used : conf_refuse(error, "--%s needs a value", name);
-    first = first != NULL ? first + 1 : words[used++];
-    size_t len = (size_t)snprintf(value, sizeof value, "%s", first);
+        if (dash ? text[3] == '-' || isalpha((uint8_t)text[3]) : strncmp(text, "--", 2) == 0)
+            return true;
+    }
+    return false;
+}
 
-    if (is_secret)
-        memset(first, '*', len); /* every user of the host can read the command line */
-    for (; len < sizeof value && words[used] != NULL && !is_option(words[used]); used++)
-        len += (size_t)snprintf(value + len, sizeof value - len, " %s", words[used]);
-    if (len >= sizeof value)
+static void add_word(struct value *v, const char *word, size_t len)
+{
+    if (v->len < sizeof v->text)
+        v->len += (size_t)snprintf(v->text + v->len, sizeof v->text - v->len, "%s%.*s",
+                                   v->words > 0 ? " " : "", (int)len, word);
+    v->words++;
+}
+
+/* Add what follows the name in the flag's own argument, which this overwrites. Returns NULL, or what is wrong. */
+static const char *add_attached(struct value *v, char *rest)
+{
+    size_t len = strlen(rest);
+
+    if (rest[0] == '=') {
+        add_word(v, rest + 1, len - 1);
+        /* No shell has removed these quotes, and the user may or may not mean them. */
+        return len > 2 && strchr("\"'", rest[1]) != NULL && rest[len - 1] == rest[1]
+                   ? "the value after '=' is in quotes; remove them, or write a space for the '='"
+                   : NULL;
+    }
+    for (size_t at = 0; (at += strspn(rest + at, BLANKS)) < len;) {
+        const char *word = rest + at;
+        ssize_t word_len = words_take((uint8_t *)rest, len, &at);
+
+        if (word_len < 0 || memchr(word, 0, (size_t)word_len) != NULL)
+            return "the value has unbalanced quotes or a zero byte";
+        add_word(v, word, (size_t)word_len);
+    }
+    return NULL;
+}
+
+/* As in Redis, the flag's own argument is split into words, and each further argument is one word as it stands. Returns
+ * the number of arguments used, or -ERR_INVAL. */
+static int read_value(const char *name, bool is_secret, char **args, struct value *v,
+                      char error[CONF_ERROR])
+{
+    char *rest = args[0] + strcspn(args[0], "=" BLANKS), *copy = strdup(rest);
+    const char *fault = copy != NULL ? add_attached(v, copy) : "out of memory";
+    int used = 1;
+
+    free(copy);
+    for (; args[used] != NULL &&
+           (v->words == 0 ? strncmp(args[used], "--", 2) != 0 : !is_option(args[used]));
+         used++)
+        add_word(v, args[used], strlen(args[used]));
+    /* Every user of the host can read the command line. */
+    for (int i = 0; is_secret && i < used; i++) {
+        char *secret = i == 0 ? rest + (*rest != 0) : args[i];
+
+        memset(secret, '*', strlen(secret));
+    }
+    if (fault != NULL)
+        return conf_refuse(error, "--%s: %s", name, fault);
+    if (v->words == 0 && strcmp(name, "save") != 0)
+        return conf_refuse(error, "--%s needs a value", name);
+    if (v->len >= sizeof v->text)
         return conf_refuse(error, "--%s: the value is too long", name);
+    /* A password may start with a dash. */
+    if (contains_flag(v->text + (is_secret ? strcspn(v->text, BLANKS) : 0)))
+        return conf_refuse(error,
+                           "--%s: the value seems to contain another flag; give each flag as an "
+                           "argument of its own, with two plain hyphens",
+                           name);
+    return used;
+}
+
+/* Take the flag in args[0] with its value. Returns the number of arguments used, or -ERR_INVAL. */
+static int take_flag(struct conf_flags *f, const char *name, char **args, char error[CONF_ERROR])
+{
+    int key = find_key(name);
+    bool is_secret = key >= 0 ? conf_key_is_secret((unsigned)key)
+                              : conf_choice_find("masterauth|primaryauth", name, strlen(name)) >= 0;
+    struct value v = {0};
+    int used = read_value(name, is_secret, args, &v, error);
+
+    if (used < 0)
+        return used;
     if (strcmp(name, "daemonize") == 0) {
-        f->daemonize = conf_parse_bool(value) == 1;
-        return conf_parse_bool(value) < 0 ? conf_refuse(error, "--%s takes yes or no", name) : used;
+        f->daemonize = conf_parse_bool(v.text) == 1;
+        return conf_parse_bool(v.text) < 0 ? conf_refuse(error, "--%s takes yes or no", name)
+                                           : used;
     }
     if (strcmp(name, "logfile") == 0 || strcmp(name, "pidfile") == 0) {
-        memcpy(strcmp(name, "logfile") == 0 ? f->logfile : f->pidfile, value, len + 1);
-        return len > strlen(first) ? conf_refuse(error, "--%s takes one value", name) : used;
+        memcpy(strcmp(name, "logfile") == 0 ? f->logfile : f->pidfile, v.text, v.len + 1);
+        return v.words > 1 ? conf_refuse(error, "--%s takes one value", name) : used;
     }
-    if (conf_redis_knows(name) && (key = conf_redis_flag(name, value, error)) < 0)
+    if (conf_redis_knows(name) && (key = conf_redis_flag(name, v.text, v.words, error)) < 0)
         return key == -ERR_NOTFOUND ? used : key;
-    if (len > strlen(first) ? !has_type(key, "HOSTS|ENDPOINTS")
-                            : len == 0 && key == CONF_node_data_dir)
+    if (v.words > 1 ? !has_type(key, "HOSTS|ENDPOINTS") : v.len == 0 && key == CONF_node_data_dir)
         return conf_refuse(error, "--%s takes one value", name);
-    return store(f, key, name, value, error) != 0 ? -ERR_INVAL : used;
+    return store(f, key, name, v.text, error) != 0 ? -ERR_INVAL : used;
 }
 
 int conf_flags_take(struct conf_flags *f, int *argc, char **argv, const struct option *own,
@@ -129,7 +214,9 @@ int conf_flags_take(struct conf_flags *f, int *argc, char **argv, const struct o
         char name[LIMIT_NAME] = "";
 
         if (strncmp(argv[i], "--", 2) == 0)
-            snprintf(name, sizeof name, "%.*s", (int)strcspn(argv[i] + 2, "= "), argv[i] + 2);
+            snprintf(name, sizeof name, "%.*s", (int)strcspn(argv[i] + 2, "=" BLANKS), argv[i] + 2);
+        for (char *at = name; *at != 0; at++)
+            *at = (char)tolower((uint8_t)*at);
         bool known = find_key(name) >= 0 || conf_redis_knows(name);
 
         if (is_own(name, own, !known)) {
@@ -159,12 +246,18 @@ static void imply_defaults(const struct conf_flags *f, struct conf *c)
     if (c->cluster.seeds.count > 0 || c->cluster.secret[0] != 0 || c->cluster.secret_file[0] != 0)
         return;
     for (uint32_t i = 0; i < c->node.bind.count; i++) {
-        const char *host = c->node.bind.at[i];
+        const char *first = c->node.bind.at[0], *entry = c->node.bind.at[i];
+        const char *host = entry + (entry[0] == CONF_OPTIONAL);
+        /* The host may lack the family of an optional wildcard. */
+        bool prefers_first = entry[0] == CONF_OPTIONAL && first[0] != CONF_OPTIONAL;
 
         if (c->node.port == 0 || (!conf_address_loopback(host) && strcmp(host, "localhost") != 0))
             memcpy(c->cluster.secret, f->random_secret, CONF_SECRET);
         if (conf_address_wildcard(host) && c->node.announce[0] == 0)
-            snprintf(c->node.announce, CONF_HOST, "%s", strchr(host, ':') ? "::1" : "127.0.0.1");
+            snprintf(c->node.announce, CONF_HOST, "%s",
+                     prefers_first       ? first
+                     : strchr(host, ':') ? "::1"
+                                         : "127.0.0.1");
     }
 }
 

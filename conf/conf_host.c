@@ -123,8 +123,13 @@ int conf_hosts_parse(const char *text, struct conf_hosts *out, char reason[CONF_
     for (size_t len; (len = next_item(&text)) > 0; text += len) {
         if (out->count == CONF_BINDS)
             return conf_refuse(reason, "more than %d addresses", CONF_BINDS);
-        if (conf_host_parse(text, len, out->at[out->count++], reason) != 0)
+        int optional = text[0] == CONF_OPTIONAL && len < CONF_HOST;
+        char host[CONF_HOST];
+
+        if (conf_host_parse(text + optional, len - (size_t)optional, host, reason) != 0)
             return -ERR_INVAL;
+        out->at[out->count][0] = CONF_OPTIONAL;
+        memcpy(out->at[out->count++] + optional, host, strlen(host) + 1);
     }
     return out->count > 0 ? 0 : conf_refuse(reason, "must not be empty");
 }

@@ -7,6 +7,7 @@
 #include "conf/value.h"
 
 #include <fcntl.h>
+#include <regex.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -98,6 +99,37 @@ static const struct rule {
      NO_KEY, 0, NULL},
 };
 
+#define SIZE_PATTERN "[0-9]+([kmg]?b?)"
+
+/* What Redis takes for the flags that have no effect here. Any other such flag takes one word. Without this check, a
+ * mistyped flag would pass for a value of the flag before it. */
+static const struct syntax {
+    const char *names, *pattern, *description;
+} syntaxes[] = {
+    {"activedefrag|activerehashing|always-show-logo|aof-use-rdb-preamble|appendonly|"
+     "lazyfree-lazy-eviction|lazyfree-lazy-expire|rdbchecksum|rdbcompression|repl-diskless-sync|"
+     "set-proc-title|stop-writes-on-bgsave-error|syslog-enabled",
+     "^(yes|no)$", "yes or no"},
+    {"busy-reply-threshold|hz|io-threads|latency-monitor-threshold|lua-time-limit|"
+     "maxmemory-samples|repl-diskless-sync-delay|slowlog-log-slower-than|slowlog-max-len|"
+     "tcp-backlog",
+     "^-?[0-9]+$", "a number"},
+    {"appendfsync", "^(everysec|no)$", "always, everysec or no"},
+    {"enable-debug-command|enable-module-command|enable-protected-configs", "^(yes|no|local)$",
+     "yes, no or local"},
+    {"supervised", "^(no|auto|systemd|upstart)$", "no, auto, systemd or upstart"},
+    {"maxmemory", "^" SIZE_PATTERN "$", "a size, such as 100mb"},
+    {"maxmemory-policy", "^(noeviction|volatile-ttl|(allkeys|volatile)-(lr[um]|lfu|random))$",
+     "a policy, such as allkeys-lru"},
+    {"save", "^( *[0-9]+ +[0-9]+)* *$", "pairs of numbers"},
+    {"client-output-buffer-limit",
+     "^( *(normal|replica|slave|pubsub)( +" SIZE_PATTERN "){2} +[0-9]+)+$",
+     "a class of clients and three limits"},
+    {"replicaof|slaveof", "^no one$", NULL},
+    {"cluster-enabled", "^no$", NULL},
+    {"tls-port", "^0$", NULL},
+};
+
 struct directive {
     const char *name, *value;
     const struct rule *rule; /* NULL: unknown */
@@ -178,7 +210,6 @@ static bool read_lines(struct translation *t, char *text)
     return known;
 }
 
-/* Redis skips an address with '-' if the host lacks it. A node would refuse to start, so those are left out. */
 static void convert_addresses(const char *list, char out[VALUE_BYTES])
 {
     char copy[VALUE_BYTES], *rest = copy;
@@ -186,12 +217,14 @@ static void convert_addresses(const char *list, char out[VALUE_BYTES])
     snprintf(copy, sizeof copy, "%s", list);
     for (const char *word; (word = strsep(&rest, BLANKS)) != NULL;) {
         size_t used = strlen(out);
+        bool optional = *word == CONF_OPTIONAL;
 
-        if (*word != 0 && *word != '-')
-            snprintf(out + used, VALUE_BYTES - used, "%s%s", used > 0 ? ", " : "",
-                     strcmp(word, "*") == 0     ? "0.0.0.0"
-                     : strcmp(word, "::*") == 0 ? "::"
-                                                : word);
+        if (*word != 0)
+            snprintf(out + used, VALUE_BYTES - used, "%s%s%s", used > 0 ? ", " : "",
+                     optional ? "-" : "",
+                     strcmp(word + optional, "*") == 0     ? "0.0.0.0"
+                     : strcmp(word + optional, "::*") == 0 ? "::"
+                                                           : word + optional);
     }
 }
 
@@ -349,7 +382,28 @@ void conf_redis_offer_names(struct conf_nearest *nearest)
         conf_nearest_offer(nearest, rules[i].names);
 }
 
-int conf_redis_flag(const char *name, char value[CONF_VALUE], char error[CONF_ERROR])
+static const struct syntax *find_syntax(const char *name)
+{
+    for (size_t i = 0; i < sizeof syntaxes / sizeof *syntaxes; i++)
+        if (conf_choice_find(syntaxes[i].names, name, strlen(name)) >= 0)
+            return &syntaxes[i];
+    return NULL;
+}
+
+static bool matches(const struct syntax *syntax, const char *value)
+{
+    regex_t regex;
+
+    if (regcomp(&regex, syntax->pattern, REG_EXTENDED | REG_ICASE | REG_NOSUB) != 0)
+        return false;
+    bool matched = regexec(&regex, value, 0, NULL, 0) == 0;
+
+    regfree(&regex);
+    return matched;
+}
+
+int conf_redis_flag(const char *name, char value[CONF_VALUE], unsigned words,
+                    char error[CONF_ERROR])
 {
     /* These get other advice in a redis.conf, which comes from a server in production. */
     static const int keys[] = {CONF_node_data_dir, CONF_security_requirepass,
@@ -358,19 +412,25 @@ int conf_redis_flag(const char *name, char value[CONF_VALUE], char error[CONF_ER
                                   "user|rename-command|include|loadmodule";
     int found = conf_choice_find("dir|requirepass|protected-mode", name, strlen(name));
     const struct rule *rule = find_rule(name);
+    const struct syntax *syntax = find_syntax(name);
     const char *otherwise = rule->form == FSYNC ? "see --durability" : "it is not needed";
     char converted[VALUE_BYTES] = "";
 
     if (found >= 0)
         return keys[found];
-    if (conf_choice_find(refused, name, strlen(name)) >= 0 && conf_parse_bool(value) != 0 &&
-        strcasecmp(value, "no one") != 0)
+    if (conf_choice_find(refused, name, strlen(name)) >= 0 &&
+        (syntax == NULL || !matches(syntax, value)))
         return conf_refuse(error, "--%s is not supported: %s", name, rule->remark);
     if (rule->form < FSYNC || (rule->form == FSYNC && strcasecmp(value, "always") == 0)) {
+        if (strlen(value) >= VALUE_BYTES / 2) /* the conversion adds separators */
+            return conf_refuse(error, "--%s: the value is too long", name);
         convert_value(rule->form, value, converted);
         memcpy(value, converted, sizeof converted);
         return (int)rule->key;
     }
+    if (syntax != NULL ? !matches(syntax, value) : words > 1)
+        return conf_refuse(error, "--%s takes %s", name,
+                           syntax != NULL ? syntax->description : "one value");
     log_notice("--%s has no effect: %s%s", name, rule->form == AT_RUN_TIME ? "use CONFIG SET " : "",
                rule->remark ?: otherwise);
     return -ERR_NOTFOUND;

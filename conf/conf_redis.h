@@ -15,8 +15,9 @@ struct conf_nearest;
 bool conf_redis_knows(const char *name);
 void conf_redis_offer_names(struct conf_nearest *nearest);
 
-/* Return the key for a known name on the command line, and convert its value in place. -ERR_NOTFOUND: the flag has no
- * effect, which is logged. -ERR_INVAL with an error: it would be unsafe to ignore the flag. */
-int conf_redis_flag(const char *name, char value[CONF_VALUE], char error[CONF_ERROR]);
+/* Return the key for a known name on the command line, and convert its value of so many words in place. -ERR_NOTFOUND: the flag has no
+ * effect, which is logged. -ERR_INVAL with an error: Redis would refuse the value, or it would be unsafe to ignore the flag. */
+int conf_redis_flag(const char *name, char value[CONF_VALUE], unsigned words,
+                    char error[CONF_ERROR]);
 
 #endif

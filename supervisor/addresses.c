@@ -34,25 +34,26 @@ static bool add(struct conf_hosts *list, const char *address)
 }
 
 /* A name may have addresses that this host lacks, such as ::1 for localhost where IPv6 is off. Those
- * are skipped. If the host has none of them, all are kept, so that the failure to listen names one. */
+ * are skipped. If the host has none of them, all are kept, so that the failure to listen names one,
+ * unless the entry is optional. */
 static int add_bind(struct conf_hosts *listen, const char *key, const char *host,
                     char error[CONF_ERROR])
 {
     char found[CONF_BINDS][LIMIT_ADDR];
-    bool here[CONF_BINDS], any_here = false;
+    bool here[CONF_BINDS], any_here = false, optional = host[0] == CONF_OPTIONAL;
     const char *why;
-    int count = sockaddr_resolve(host, found, CONF_BINDS, &why);
+    int count = sockaddr_resolve(host + optional, found, CONF_BINDS, &why);
 
     if (count < 0) {
         snprintf(error, CONF_ERROR, "%s: cannot resolve %s: %s", key, host, why);
         return count == -ERR_AGAIN ? count : -ERR_INVAL;
     }
     for (int i = 0; i < count; i++) {
-        here[i] = count == 1 || addresses_is_local(found[i]);
+        here[i] = (count == 1 && !optional) || addresses_is_local(found[i]);
         any_here |= here[i];
     }
     for (int i = 0; i < count; i++)
-        if ((here[i] || !any_here) && !add(listen, found[i])) {
+        if ((here[i] || !(any_here || optional)) && !add(listen, found[i])) {
             snprintf(error, CONF_ERROR, "%s: the names resolve to more than %d addresses", key,
                      CONF_BINDS);
             return -ERR_INVAL;
@@ -60,18 +61,28 @@ static int add_bind(struct conf_hosts *listen, const char *key, const char *host
     return 0;
 }
 
+static int resolve_list(const struct conf_hosts *hosts, const char *key, struct conf_hosts *listen,
+                        char error[CONF_ERROR])
+{
+    int rc = 0;
+
+    for (uint32_t i = 0; rc == 0 && i < hosts->count; i++)
+        rc = add_bind(listen, key, hosts->at[i], error);
+    if (rc != 0 || listen->count > 0)
+        return rc;
+    snprintf(error, CONF_ERROR, "%s: this host has none of the addresses", key);
+    return -ERR_INVAL;
+}
+
 int addresses_resolve(struct conf *c, char error[CONF_ERROR])
 {
     struct conf_hosts listen = {0}, announced = {0};
     char found[CONF_BINDS][LIMIT_ADDR];
     const char *why;
+    int rc = resolve_list(&c->node.bind, "bind", &listen, error);
 
-    for (uint32_t i = 0; i < c->node.bind.count; i++) {
-        int rc = add_bind(&listen, "bind", c->node.bind.at[i], error);
-
-        if (rc != 0)
-            return rc;
-    }
+    if (rc != 0)
+        return rc;
     /* Here announce only chooses among several addresses. gossipd reports a name that does not resolve. */
     if (listen.count > 1 && c->node.announce[0] != 0) {
         int count = sockaddr_resolve(c->node.announce, found, CONF_BINDS, &why);
@@ -84,10 +95,8 @@ int addresses_resolve(struct conf *c, char error[CONF_ERROR])
 
 int addresses_resolve_http(struct conf *c, char error[CONF_ERROR])
 {
-    int rc = 0;
-
     c->http_listen.count = 0;
-    for (uint32_t i = 0; rc == 0 && c->node.http_port != 0 && i < c->node.http_bind.count; i++)
-        rc = add_bind(&c->http_listen, "http_bind", c->node.http_bind.at[i], error);
-    return rc;
+    return c->node.http_port != 0
+               ? resolve_list(&c->node.http_bind, "http_bind", &c->http_listen, error)
+               : 0;
 }

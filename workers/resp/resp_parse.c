@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/number.h"
+#include "base/words.h"
 #include "core/limits.h"
 
 #include <stdio.h>
@@ -260,85 +261,6 @@ static enum resp_status multibulk(struct resp_parser *p, const uint8_t *data, si
     return complete(p, data);
 }
 
-static bool is_space(uint8_t c)
-{
-    return c == ' ' || (c >= '\t' && c <= '\r') || c == 0;
-}
-
-/* Of the spaces, vertical tabs and form feeds end no word that has begun outside quotes. */
-static bool ends_word(uint8_t c)
-{
-    return is_space(c) && c != '\v' && c != '\f';
-}
-
-static int hex_value(uint8_t c)
-{
-    return number_hex_digit(c >= 'A' ? c | 0x20 : c);
-}
-
-/* The byte that a backslash at line[*i] stands for within double quotes; *i moves to its last
- * character. */
-static uint8_t unescape(const uint8_t *line, size_t len, size_t *i)
-{
-    size_t at = *i;
-
-    if (at + 3 < len && line[at + 1] == 'x' && hex_value(line[at + 2]) >= 0 &&
-        hex_value(line[at + 3]) >= 0) {
-        *i = at + 3;
-        return (uint8_t)(hex_value(line[at + 2]) << 4 | hex_value(line[at + 3]));
-    }
-    *i = at + 1;
-    switch (line[at + 1]) {
-    case 'n':
-        return '\n';
-    case 'r':
-        return '\r';
-    case 't':
-        return '\t';
-    case 'b':
-        return '\b';
-    case 'a':
-        return '\a';
-    default:
-        return line[at + 1];
-    }
-}
-
-/* One argument of an inline command, from line[*at] on; it is unescaped to where it starts, which
- * never overtakes the reader. Returns its length, or -1 for unbalanced quotes. */
-static ssize_t inline_arg(uint8_t *line, size_t len, size_t *at)
-{
-    size_t start = *at, out = start, i = start;
-    uint8_t quote = 0;
-
-    for (; i < len; i++) {
-        uint8_t c = line[i];
-
-        if (quote == 0) {
-            if (ends_word(c))
-                break;
-            if (c == '"' || c == '\'')
-                quote = c;
-            else
-                line[out++] = c;
-        } else if (c == quote) {
-            quote = 0;
-            if (++i < len && !is_space(line[i]))
-                return -1;
-            break;
-        } else if (quote == '"' && c == '\\' && i + 1 < len) {
-            line[out++] = unescape(line, len, &i);
-        } else if (quote == '\'' && c == '\\' && i + 1 < len && line[i + 1] == '\'') {
-            line[out++] = '\'';
-            i++;
-        } else {
-            line[out++] = c;
-        }
-    }
-    *at = i;
-    return quote != 0 ? -1 : (ssize_t)(out - start);
-}
-
 static enum resp_status inline_command(struct resp_parser *p, uint8_t *data, size_t len)
 {
     uint8_t *newline = memchr(data + p->position, '\n', len - p->position);
@@ -351,12 +273,12 @@ static enum resp_status inline_command(struct resp_parser *p, uint8_t *data, siz
     size_t line = end > 0 && data[end - 1] == '\r' ? end - 1 : end;
 
     for (size_t at = 0; at < line;) {
-        if (is_space(data[at])) {
+        if (words_is_space(data[at])) {
             at++;
             continue;
         }
         size_t start = at;
-        ssize_t n = inline_arg(data, line, &at);
+        ssize_t n = words_take(data, line, &at);
         if (n < 0)
             return fail(p, "unbalanced quotes in request");
         if (!add_arg(p, start, (size_t)n))

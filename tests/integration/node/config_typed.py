@@ -79,7 +79,7 @@ def a_value_with_a_second_reading_draws_a_warning():
 @case
 def a_redis_conf_gets_our_lines_for_its_settings():
     status, _, advice = run(f"""# Redis
-        bind 127.0.0.1 -::1
+        bind 127.0.0.1 -127.0.0.2 -192.0.2.1
         port 1
         PORT "6380"
         timeout 300
@@ -98,8 +98,8 @@ def a_redis_conf_gets_our_lines_for_its_settings():
     for remark in ("databases does not take", "CONFIG SET maxmemory 2gb", "no equivalent: lazyfree-lazy-expire"):
         assert remark in lines, advice
     status, out, messages = run(lines.replace("/etc/clockwise/password", save("password", SECRET)))
-    equal({"bind = 127.0.0.1", "port = 6380", "client_idle = 5m", "durability = never", "db0_mode = linearizable"} -
-          set(out.splitlines()), set(), messages)
+    equal({"bind = 127.0.0.1, 127.0.0.2", "port = 6380", "client_idle = 5m", "durability = never",
+           "db0_mode = linearizable"} - set(out.splitlines()), set(), messages)
     says("tls-port 6380\nport 0", 78, r"(?s)port = 6380\n.*tls = yes\ntls_auth_clients = yes")
     says("port = 6380", 78, r"belongs in section \[node]")
 

@@ -67,7 +67,7 @@ def every_key_is_a_flag():
 def the_flags_of_redis_are_translated_and_never_weaken_durability():
     has(run("--save", "", "--save", 900, 1, "--save 60 5", "--appendonly", "no", "--appendfsync", "no",
             "--daemonize", "no",
-            "--syslog-enabled", "no", "--timeout", 30, "--loglevel", "verbose", "--bind", "127.0.0.1", "-::1",
+            "--syslog-enabled", "no", "--timeout", 30, "--loglevel", "verbose", "--bind", "127.0.0.1", "-2001:db8::1",
             "--maxclients", 5,
             "--port", 1, "--port", 65535, "--dir", "my data", "--tcp-keepalive", "1m", "-T"),
         "durability = always", "client_idle = 30s", "bind = 127.0.0.1\n", "max_clients = 5\n", "\nport = 65535",
@@ -101,6 +101,47 @@ def bad_flags_are_explained_without_their_secrets():
             (["--bind", "*", "--requirepass", "hunter2"], 0, "ok")):
         output = run("-t", *words, status=status)
         assert reason in output and "hunter2" not in output, output
+
+
+@case
+def no_flag_swallows_the_words_after_it():
+    ignored = {"appendonly": "yes", "save": "60 1", "maxmemory": "1gb", "maxmemory-policy": "allkeys-lru", "hz": "10",
+               "dbfilename": "dump.rdb", "appendfsync": "no", "masterauth": "x", "replicaof": "no one", "tls-port": "0",
+               "client-output-buffer-limit": "normal 0 0 0", "supervised": "no", "cluster-enabled": "no"}
+    for name, value in {**ignored, "dir": "d", "logfile": "l", "secret": "s", "bind": "127.0.0.1", "port": "1"}.items():
+        has(run("-t", f"--{name.upper()}\t{value}"), "ok")
+        for words in ((f"--{name}", *value.split(), "\u2013requirepass", "hunter2"),
+                      (f"--{name}", *value.split(), " --requirepass hunter2"),
+                      (f"--{name}", f"{value} \u2014requirepass hunter2"),
+                      (f"--{name} {value} --requirepass hunter2",), (f"--{name}={value} --requirepass=hunter2",)):
+            assert "hunter2" not in run("-t", *words, status=2)
+        if name != "bind":
+            run("-t", f"--{name}", *value.split(), "requirepass", "hunter2", status=2)
+    for flag in "--appendonly maybe", "--appendfsync alwys", "--save 60", "--maxmemory lots", "--hz x", "--include no":
+        run("-t", flag, status=2)
+
+
+@case
+def the_argument_of_a_flag_is_split_as_in_redis():
+    for words, folder in ((['--dir "a b"'], "a b"), (["--dir  'a\\'b' "], "a'b"), (['--dir "\\x41\\"b"'], 'A"b'),
+                          (["--dir", '"a"'], '"a"'), (["--dir ", "a"], "a"), (["--dir=a b"], "a b")):
+        has(run("-T", *words), f"data_dir = {HOME}/{folder}\n")
+    for flag in "--dir a b", '--dir "a', '--dir "a"b', '--dir "a\\x00b"', '--dir "a\\nb"', '--requirepass="a"':
+        run("-t", flag, status=2)
+    with server(PORT, "--dir", "split", '--requirepass "hunter2 \\x21"', "--masterauth=hunter2", "--secret", "hunter2",
+                "--bind 127.0.0.1 -127.0.0.2 -192.0.2.1") as (process, _), Redis(PORT, host="127.0.0.2") as client:
+        equal(client("AUTH", "hunter2 !"), "OK")
+        assert "hunter2" not in Path(f"/proc/{process.pid}/cmdline").read_text()
+
+
+@case
+def an_optional_address_is_bound_if_the_host_has_it():
+    has(run("-T", "--bind", "-fd00:db8::1", "-127.0.0.2", "-fd00:db8::2"), "\nbind = 127.0.0.2\n")
+    has(run("-T", "--bind", "127.0.0.1", "-::1"), "\nsecret =\n")
+    has(run("-T", "--bind", "-*", "--requirepass", "x"), "\nbind = 0.0.0.0\n", "announce = 127.0.0.1\n")
+    has(run("-T", "--bind * -::*", "--requirepass", "x"), "\nbind = 0.0.0.0", "announce = 127.0.0.1\n")
+    has(run("-t", "--bind", "-*", status=78), "requirepass")
+    has(run("-t", "--bind", "-192.0.2.1", status=78), "none of the addresses")
 
 
 @case
