@@ -121,7 +121,7 @@ static void help(FILE *out)
         "  -h, --host HOST     node to connect to (default: 127.0.0.1)\n"
         "  -p, --port PORT     its client port (default: 7379)\n"
         "  -s, --socket PATH   connect to this Unix socket instead\n"
-        "  -a, --password PW   password; CLOCKWISE_PASSWORD keeps it out of the process list\n"
+        "  -a, --password PW   password; ps can see it for a moment, unlike CLOCKWISE_PASSWORD\n"
         "      --user NAME     ACL user (default: default)\n"
         "      --secret-login  for health, wait, grow and shrink: log in with the cluster\n"
         "                      secret in CLOCKWISE_SECRET, and only then try the password\n"
@@ -461,9 +461,33 @@ static const struct subcommand *find_subcommand(int argc, char **argv)
     return found;
 }
 
-/* Returns 0 or USAGE. */
-static int set_connection_option(struct resp_client_conf *conn, int option, const char *argument)
+/* Returns a copy of the argument, and overwrites it from `secret` on: every user of the host can read the command line. */
+static char *hide(const char *argument, char *secret, char **copy)
 {
+    free(*copy);
+    *copy = strdup(argument);
+    ASSERT(*copy != NULL);
+    memset(secret, '*', strlen(secret));
+    return *copy;
+}
+
+/* The options after a comma in an rclone remote may be credentials. No command takes two archives. */
+static void hide_archive_options(char **words)
+{
+    static char *copy;
+
+    while (*words != NULL &&
+           (strncmp(*words, "rclone:", strlen("rclone:")) != 0 || strchr(*words, ',') == NULL))
+        words++;
+    if (*words != NULL)
+        *words = hide(*words, strchr(*words, ',') + 1, &copy);
+}
+
+/* Returns 0 or USAGE. */
+static int set_connection_option(struct resp_client_conf *conn, int option, char *argument)
+{
+    static char *password;
+
     switch (option) {
     case 'h':
         conn->host = argument;
@@ -475,7 +499,7 @@ static int set_connection_option(struct resp_client_conf *conn, int option, cons
         conn->socket = argument;
         return 0;
     case 'a':
-        conn->password = argument;
+        conn->password = hide(argument, argument, &password);
         return 0;
     case USER:
         conn->user = argument;
@@ -556,5 +580,6 @@ int main(int argc, char **argv)
             status = set_connection_option(&w.conn, option, optarg);
         }
     }
+    hide_archive_options(argv + optind);
     return status != OK ? status : run(sub, &w, argv + optind, (unsigned)(argc - optind));
 }

@@ -41,6 +41,15 @@ void rclone_set_defaults(void)
     signal(SIGCHLD, SIG_DFL);
 }
 
+const char *rclone_hide_options(const char *remote)
+{
+    if (remote[0] == 0 || remote[1 + strcspn(remote + 1, ",:")] != ',')
+        return remote;
+    setenv("RCLONE_CONFIG_CLOCKWISE_ARCHIVE_TYPE", "alias", 0);
+    setenv("RCLONE_CONFIG_CLOCKWISE_ARCHIVE_REMOTE", remote, 0);
+    return RCLONE_ALIAS;
+}
+
 static uint64_t deadline_us(unsigned stalls)
 {
     const char *text = getenv("RCLONE_TIMEOUT");

@@ -40,10 +40,17 @@ static const char *join(const char *root, const char *folder, const char *name, 
     return path;
 }
 
+static bool is_aliased(const struct storage *s)
+{
+    return strcmp(s->remote, RCLONE_ALIAS) == 0;
+}
+
 static const char *remote_path(const struct storage *s, const char *folder, const char *name,
                                char path[PATH_MAX])
 {
-    return join(s->path, folder, name, path) + strlen(REMOTE_PREFIX);
+    const char *root = is_aliased(s) ? REMOTE_PREFIX RCLONE_ALIAS : s->path;
+
+    return join(root, folder, name, path) + strlen(REMOTE_PREFIX);
 }
 
 bool storage_fail(struct storage *s, const char *folder, const char *name, const char *format, ...)
@@ -90,7 +97,7 @@ bool storage_init(struct storage *s, const char *path, uint64_t retry_for_us)
     if (*path == '\0' || strlen(path) > ROOT_MOST)
         return storage_fail(s, "", "", "the archive's path is empty or too long");
     if (storage_is_remote(path)) {
-        s->remote = path + strlen(REMOTE_PREFIX);
+        s->remote = rclone_hide_options(path + strlen(REMOTE_PREFIX));
         rclone_set_defaults();
     }
     return storage_check_path(path) == NULL ||
@@ -480,12 +487,20 @@ static bool has_vanished(const struct storage_folder *f, const struct storage_fi
     return vanished;
 }
 
+/* cryptdecode needs no answer from the store, but does not follow an alias. */
 static bool is_encrypted(const struct storage *s)
 {
-    const char *words[] = {"cryptdecode", "--reverse", "--", s->remote, "name", NULL};
+    const char *decode[] = {"cryptdecode", "--reverse", "--", s->remote, "name", NULL};
+    const char *describe[] = {"backend", "features", "--", s->remote, NULL};
+    const char *mark = "\"Encrypted drive ";
     char why[RCLONE_WHY];
+    struct buf out = {0};
+    bool encrypted =
+        rclone_run(is_aliased(s) ? describe : decode, slice_str(""), 0, &out, why) == RCLONE_OK &&
+        (!is_aliased(s) || memmem(buf_head(&out), buf_len(&out), mark, strlen(mark)) != NULL);
 
-    return rclone_run(words, slice_str(""), 0, NULL, why) == RCLONE_OK;
+    buf_free(&out);
+    return encrypted;
 }
 
 /* Download the file alone, until the range is intact or the damage is certain. */
