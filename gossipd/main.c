@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "gossipd/admin/admin.h"
+#include "gossipd/node/admission.h"
 #include "gossipd/node/data_loss_host.h"
 #include "gossipd/node/split.h"
 #include "gossipd/node/superseded.h"
@@ -200,6 +201,8 @@ static int open_packet(struct gossipd *g, enum packet_way way, const struct memb
                     from->port != 0 ? place : from->address,
                     g->box.last_doubt == PACKET_OTHER_SECRET ? "secret" : "name");
     }
+    if (rc == 0 && !admission_allows(g, sender, from->address))
+        rc = -ERR_DENIED;
     if (rc == -ERR_DENIED)
         counter_add(g->counters, CTR_gossip_denied, 1);
     else if (rc != 0)

@@ -19,6 +19,7 @@
 #include "supervisor/moved.h"
 #include "supervisor/node.h"
 #include "supervisor/node_id.h"
+#include "supervisor/peer_secret.h"
 #include "supervisor/process.h"
 #include "supervisor/reload_socket.h"
 #include "supervisor/replica_port.h"
@@ -226,6 +227,8 @@ static int adopt_config(char error[CONF_ERROR])
     merged = node.conf;
     if (taken == 0)
         taken = standalone_check_protocol(&fresh, error, CONF_ERROR);
+    if (taken == 0)
+        taken = peer_secret_resolve(&fresh, &node.conf.listen, flags.random_secret, error);
     if (taken == 0) {
         auto_workers_resolve(&fresh);
         auto_workers_keep(&fresh, &node.conf);
@@ -400,6 +403,10 @@ static int configure(enum mode mode)
     if (rc == 0) {
         key = CONF_node_http_bind;
         rc = addresses_resolve_http(&node.conf, error);
+    }
+    if (rc == 0) {
+        key = CONF_cluster_seeds;
+        rc = peer_secret_resolve(&node.conf, &node.conf.listen, flags.random_secret, error);
     }
     if (rc == 0)
         return 0;

@@ -121,6 +121,34 @@ static bool seeds_name_another_node(const struct conf *c)
     return their_count > 0 && our_count > 0;
 }
 
+static bool is_in_saved_ring(struct slice in)
+{
+    struct gossip self, m;
+
+    if (msg_codec_next_gossip(&in, &self) != 0 || self.kind != GOSSIP_NEWS)
+        return false;
+    while (in.len > 0 && msg_codec_next_gossip(&in, &m) == 0)
+        for (struct slice id;
+             m.kind == GOSSIP_RING && slice_take(&m.u.RING.members, NODE_ID_BYTES, &id);)
+            if (slice_equal(id, self.u.NEWS.id))
+                return true;
+    return false;
+}
+
+enum standalone_peers standalone_peers(const struct conf *c)
+{
+    struct buf content = {0};
+    struct slice in = {0};
+    int rc = ring_file_load(c->node.data_dir, &content, &in);
+    bool is_member = rc == 0 ? is_in_saved_ring(in) && judge_messages(c, in) != PAST_STANDALONE
+                             : rc != -ERR_NOTFOUND;
+
+    buf_free(&content);
+    return is_member                    ? STANDALONE_MEMBER
+           : seeds_name_another_node(c) ? STANDALONE_JOINING
+                                        : STANDALONE_ALONE;
+}
+
 static int move_entry(const char *from_dir, const char *to_dir, const char *name)
 {
     char from[FILE_PATH], to[FILE_PATH];

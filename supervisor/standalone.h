@@ -17,6 +17,14 @@ int standalone_reset(const struct conf *c, char *error, size_t error_size);
  * and an unrelated ring. The workers then start a new era in each group (docs/internals/storage.md). Returns the same. */
 int standalone_adopt_copy(const struct conf *c, char *error, size_t error_size);
 
+enum standalone_peers {
+    STANDALONE_ALONE,   /* its ring has never had another member, and its seeds name none */
+    STANDALONE_JOINING, /* it is in no ring with others yet, and its seeds name another node */
+    STANDALONE_MEMBER   /* of a ring with others, or the saved ring cannot be read */
+};
+
+enum standalone_peers standalone_peers(const struct conf *c);
+
 /* If the node has peers, give each port that is still 0 the number under which they know it. */
 void standalone_restore_ports(struct conf *c);
 

@@ -14,9 +14,10 @@ struct catalog_status {
     uint64_t confirmed_ms;
 
     uint8_t voter_count;
-    uint8_t voters_up;  /* members that are not faulty, and have not lost their votes */
-    uint8_t edit_waits; /* an edit of this node's files has not taken effect yet */
-    uint8_t spare[5];
+    uint8_t voters_up;    /* members that are not faulty, and have not lost their votes */
+    uint8_t edit_waits;   /* an edit of this node's files has not taken effect yet */
+    uint8_t is_protected; /* a client without a password lacks some rights */
+    uint8_t spare[4];
     struct node_id voters[LIMIT_REPLICAS];
 
     /* Lists of users. The names are separated by ", ", and a list ends with "..." if it is too long. */

@@ -48,6 +48,7 @@ struct datacenter_waiting {
 struct health_catalog {
     bool is_published; /* otherwise the status is zero */
     struct catalog_status status;
+    bool lacks_secret; /* gossipd/node/admission.h */
     /* For a node that waits to be joined (gossipd/node/users_copy.h): */
     bool has_seeds, reaches_cluster, has_copy;
     uint64_t copy_confirmed_ms;

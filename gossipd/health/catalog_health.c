@@ -4,6 +4,7 @@
 #include "base/number.h"
 #include "base/table.h"
 #include "gossipd/health/admin_finding.h"
+#include "gossipd/node/admission.h"
 #include "gossipd/node/gossipd.h"
 
 #define AGE_TEXT (TABLE_NUMBER + 64)
@@ -14,6 +15,7 @@ void catalog_health_read(struct gossipd *g, struct health *h)
 
     gossipd_map_workers(g);
     c->is_published = worker_seg_catalog(&g->watch.workers[0], &c->status);
+    c->lacks_secret = admission_is_closed(g);
     c->has_seeds = g->conf.cluster.seeds.count > 0;
     c->reaches_cluster = g->users_copy.fetch.reaches_cluster;
     c->has_copy = g->users_copy.number != 0;
@@ -156,6 +158,11 @@ void catalog_health_check(struct health *h)
     else if (health_is_joined(h) && awaits_order(h) && !has_member_in(&h->view, MEMBER_SUSPECT))
         admin_finding_add(h, HEALTH_OK, UNSAFE,
                           "the members are still agreeing on their users and function libraries");
+    if (h->catalog.lacks_secret && ring_node_count(&h->view) > 1)
+        admin_finding_add(
+            h, HEALTH_OK, SAFE,
+            "this cluster has a password but no secret, so it admits no new node. "
+            "Give all nodes the same [cluster] secret_file, and reload them together");
     if (s->edit_waits)
         admin_finding_add(h, HEALTH_OK, SAFE,
                           "an edit of the users in this node's files has not taken effect yet: it "

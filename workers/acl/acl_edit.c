@@ -205,14 +205,24 @@ bool acl_edit_file_users(struct slice request, struct slice *users)
            (kind.data[0] == ACL_EDIT_LOAD || kind.data[0] == ACL_EDIT_SAVED);
 }
 
-bool acl_edit_is_locked_out(const struct acl *a)
+static bool may_change_users(const struct acl_user *u)
 {
     const struct slice argv[] = {slice_str("acl"), slice_str("setuser"), slice_str("default")};
 
+    return acl_check_anywhere(u, 3, argv);
+}
+
+bool acl_edit_needs_login(const struct acl *a)
+{
+    return acl_closed(a) || !may_change_users(a->standard);
+}
+
+bool acl_edit_is_locked_out(const struct acl *a)
+{
     for (uint32_t i = 0; i < a->count; i++) {
         const struct acl_user *u = a->users[i];
 
-        if (u->on && (u->nopass || u->password_count > 0) && acl_check_anywhere(u, 3, argv))
+        if (u->on && (u->nopass || u->password_count > 0) && may_change_users(u))
             return false;
     }
     return true;

@@ -34,6 +34,9 @@ bool acl_edit_draft(struct acl_edit *e, struct slice request);
 /* The users that such a request gives the aclfile. False for any other request. */
 bool acl_edit_file_users(struct slice request, struct slice *users);
 
+/* Must a client log in before it can change users, and so get every right? */
+bool acl_edit_needs_login(const struct acl *a);
+
 /* Is no user left who can log in and change users? */
 bool acl_edit_is_locked_out(const struct acl *a);
 

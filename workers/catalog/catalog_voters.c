@@ -8,6 +8,7 @@
 #include "base/rand.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_place.h"
+#include "workers/acl/acl_edit.h"
 
 #define CONTACT_RETRY_MS 250
 
@@ -269,6 +270,7 @@ static void publish_status(struct catalog_host *h)
     status->era = catalog_order_era(hub->saver.saved_stamp);
     status->revision = catalog_order_revision(hub->saver.saved_stamp);
     status->edit_waits = hub->edit_in_flight && hub->contact != CONTACT_CONFIRMED;
+    status->is_protected = acl_edit_needs_login(&h->w->clients->acl);
     worker_seg_publish_catalog(&h->w->seg, status);
 }
 

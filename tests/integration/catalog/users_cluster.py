@@ -9,7 +9,8 @@ from pathlib import Path
 from lib import BUILD, PATIENCE_S, Cluster, case, equal, eventually, finish, kill
 from lib_catalog import replies
 
-cluster = Cluster(nodes=3, workers=1, spare=1, options=["partitions=8", "databases=1", "request_timeout=60s"])
+cluster = Cluster(nodes=3, workers=1, spare=1,
+                  options=["partitions=8", "databases=1", "request_timeout=60s", "secret=shared"])
 COPY = Path(cluster.run_dir(4), "cluster-users")
 
 

@@ -169,7 +169,7 @@ def start_lone() -> None:
 
 @case
 def it_works_before_a_join_and_a_restart_voids_it() -> None:
-    lone.configure([absent.seed], cluster="[security]\nrequirepass = secret")
+    lone.configure([absent.seed], cluster="secret = shared\n[security]\nrequirepass = secret")
     start_lone()
     password = issue("-c", lone.conf)
     with log_in(password, lone.port) as client:
