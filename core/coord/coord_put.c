@@ -92,9 +92,6 @@ static bool plan(struct coord *c, struct job *job)
     job->flags = existed ? PUT_EXISTED : 0;
     job->write.expiry_ms = put->expiry;
     job->write.value = put->value;
-    /* If nothing is written, the primaries may still have the key, or a TTL. An update that runs decides again. */
-    if (job->update != NULL)
-        job->update->needs_primary = put->op != PUT_SET && (!existed || winner.expiry_ms == 0);
     if (!existed && (put->op == PUT_EXPIRE || (put->flags & PUT_IF_EXISTS) != 0) &&
         !deletes_expired(c, put))
         return false;
@@ -237,15 +234,23 @@ static int make_nothing(struct coord *c, struct job *job)
     return buf_append(c->scratch_a, job->old.data, job->old.len);
 }
 
-/* Fail the update if one of its removals might not take effect on the primaries. */
-static bool refuse_removal(struct coord *c, const struct job *job)
+/* Fail a write that removes something if no primary has said what there is to remove. */
+static bool refuse_removal(struct coord *c, const struct job *job, bool removes)
 {
-    if (job->heard_primary || !job->update->needs_primary || COORD_BUG(FALLBACKS_REMOVE_UNSEEN))
+    if (job->heard_primary || !removes || COORD_BUG(FALLBACKS_REMOVE_UNSEEN))
         return false;
     struct coord_reply refusal = coord_update_refusal(job->put);
 
     coord_answer_put(c, job->asker, &refusal);
     return true;
+}
+
+/* If a conditional delete or change of the TTL finds none, the primaries may still have the key, or a TTL. */
+static bool has_expiry(const struct coord *c)
+{
+    struct sibling winner;
+
+    return object_winner(&c->mine, c->wall_ms, &winner, NULL) && winner.expiry_ms != 0;
 }
 
 /* Before format 2, a change of expiry writes the value again as a new version. */
@@ -330,7 +335,10 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
         job->write.seen = &c->seen;
     }
     if (!plan(c, job))
-        return job->update != NULL && refuse_removal(c, job) ? 1 : make_nothing(c, job);
+        return refuse_removal(c, job, put->op != PUT_SET && !has_expiry(c)) ? 1
+                                                                            : make_nothing(c, job);
+    if (refuse_removal(c, job, job->write.tombstone))
+        return 1;
     job->write.time = hlc_now(&c->hlc, c->wall_ms);
     if (changes_expiry_in_place(c, job)) {
         job->flags |= PUT_APPLIED;
@@ -342,7 +350,8 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     job->write.sibling_limit = c->conf.sibling_limit;
     job->write.sibling_bytes = LIMIT_SIBLING_BYTES;
     rc = apply(c, job);
-    if (job->update != NULL && (rc == 0 || rc == COORD_UNCHANGED) && refuse_removal(c, job))
+    if (job->update != NULL && (rc == 0 || rc == COORD_UNCHANGED) &&
+        refuse_removal(c, job, job->update->needs_primary))
         return 1;
     if (rc == COORD_UNCHANGED)
         return make_nothing(c, job);

@@ -149,7 +149,7 @@ static bool is_settled(const struct place *place, const struct rmw *rmw, const s
     if (rmw->status != 0 && !goes_unread(place, rmw, put))
         return true;
     if (!rmw->found && !rmw->heard_primary && put->op != PUT_SET && put->op != PUT_UPDATE &&
-        !COORD_BUG(FALLBACKS_PROVE_ABSENCE)) {
+        !COORD_BUG(FALLBACKS_REMOVE_UNSEEN)) {
         *reply = COORD_UNPROVEN;
         return true;
     }

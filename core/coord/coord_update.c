@@ -36,9 +36,8 @@ static int execute(struct coord *c, uint32_t partition, const struct msg_PUT *pu
     key->run_script = c->host.run_script;
     key->script_arg = c->host.arg;
     if (put->op != PUT_UPDATE) {
-        if (w->tombstone || (key->state.type == MERGEABLE_NONE && put->op == PUT_EXPIRE))
-            update_note_removal(key);
-        if (key->state.type == MERGEABLE_NONE && put->op == PUT_EXPIRE)
+        key->needs_primary = key->state.type == MERGEABLE_NONE && put->op == PUT_EXPIRE;
+        if (key->needs_primary)
             return COORD_UNCHANGED;
         if (key->state.type == MERGEABLE_NONE && put->flags & PUT_KEEP_TTL)
             w->expiry_ms = 0;

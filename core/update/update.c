@@ -104,16 +104,9 @@ static void clear(void *value)
     mergeable_clear(&key->state);
 }
 
-void update_note_removal(struct update_key *key)
-{
-    const struct mergeable *s = &key->state;
-
-    key->needs_primary |= s->type != MERGEABLE_STRING || !s->has_base || s->cell_count > 0;
-}
-
 static void note_removal(void *value)
 {
-    update_note_removal(value);
+    ((struct update_key *)value)->needs_primary = true;
 }
 
 static void write_member(struct data_txn *txn, struct update_key *key, enum data_type type,

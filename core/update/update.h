@@ -38,9 +38,12 @@ struct update_key {
      * long as the state's pages stay. May be NULL. */
     int (*pause)(struct update_key *key);
     void *pause_arg;
-    uint64_t work;      /* so far, if `pause` is set */
-    bool is_random;     /* a command has drawn members */
-    bool needs_primary; /* see update_note_removal() */
+    uint64_t work;  /* so far, if `pause` is set */
+    bool is_random; /* a command has drawn members */
+
+    /* A command removes something, or has not found the TTL that it is to change. A removal undoes only the writes that the state has
+     * seen, and the copy of a fallback may be old or have begun empty. */
+    bool needs_primary;
 
     /* Write the script's reply, or fail its transaction. False: no interpreter is free yet. Both are NULL without scripts. */
     bool (*run_script)(void *arg, struct update_script *script);
@@ -58,11 +61,6 @@ struct update_key {
  * again on fresh states, when the pages that it has missed are in memory. */
 int update_execute(struct update_key *keys, uint32_t count, struct slice request, bool may_write,
                    uint64_t now_ms, uint64_t seed, struct resp_out *reply);
-
-/* A command is about to remove more than it names, or has not found what it is to remove. A removal undoes only the writes that the state
- * has seen, and a fallback's copy may have begun empty. So this sets `needs_primary`, unless the key is a string that SET has written:
- * its removal hides all older strings. */
-void update_note_removal(struct update_key *key);
 
 /* Members of a set or sorted set that were read elsewhere. */
 struct update_copy {

@@ -106,7 +106,7 @@ READ_FIRST_SKIPPED 6 : returns a deleted value after a restart
 ANY_PRIMARY_COORDINATES 6 : no order of .* concurrent commands on value .* explains their replies
 NO_WRITE_BACK 6 : the key exists after a DEL has replied
 SLOW_PRIMARY_IS_GONE 40 : at node .* misses an acknowledged write although all nodes are up
-FALLBACKS_PROVE_ABSENCE 6 : DEL succeeds although only fallbacks without the key were reached
+FALLBACKS_REMOVE_UNSEEN 6 : DEL succeeds although only fallbacks without the key were reached
 EXPIRED_NOT_DELETED 40 : an extended value has survived its DEL
 DELETE_HIDES_NOTHING 40 : an overwritten value is back after its successor was deleted
 FIRST_QUORUM_SUFFICES 40 : returns a deleted value after a restart

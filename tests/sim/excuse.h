@@ -20,8 +20,7 @@
     X(DISTANCE, "distant writes", "their round trips took more than the default timeout")          \
     X(NO_QUORUM, "failed requests", "no quorum was known to be healthy")                           \
     X(LOST_PAGE, "failed requests", "each reachable primary had lost a page of the key")           \
-    X(NO_PRIMARY, "failed requests",                                                               \
-      "only fallbacks were up, and they lacked the key or its pages")                              \
+    X(NO_PRIMARY, "failed requests", "only fallbacks were up for a removal or a large collection") \
     X(STALLED_PULL, "failed requests", "a pull of their key had lost a message")                   \
     X(LOST_MESSAGE, "failed requests", "a message about their key was lost meanwhile")             \
     X(RING_CHANGE, "failed requests", "a ring change needed an owner that could not serve")        \

@@ -54,8 +54,7 @@ void collection_call_delete(struct data_call *call, enum data_type type)
         return;
     DATA_FOR_ELEMENTS (i, call, 2, 1)
         deleted += collection_delete(&c, call->argv[i]);
-    if (deleted < call->argc - 2)
-        data_key_note_removal(call->txn, &c.key);
+    data_key_note_removal(call->txn, &c.key);
     collection_save(&c, call->command->name);
     resp_integer(call->reply, deleted);
 }

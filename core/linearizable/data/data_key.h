@@ -98,8 +98,7 @@ void data_key_note_uncounted(struct data_txn *txn, struct hash128 id);
 /* Delete a key that exists, with its value. */
 void data_key_delete(struct data_txn *txn, struct data_key *key);
 
-/* Tell a lender that the command removes the whole key or a range of it, or has not found the member or TTL that it is to remove.
- * Call it before the removal. The key may be absent. */
+/* Tell a lender that the command removes the key or members of it, or has not found the TTL that it is to change. The key may be absent. */
 void data_key_note_removal(struct data_txn *txn, const struct data_key *key);
 
 enum data_key_end { DATA_KEY_DELETED, DATA_KEY_EXPIRED, DATA_KEY_EVICTED };

@@ -56,7 +56,7 @@ def fallbacks_serve_a_collection_of_up_to_2_mib() -> None:
     with cluster.redis(fallbacks[0]) as r:
         await_replies(r, [("SCARD", SMALL)], [PAGED + 1])
         await_replies(r, [("HLEN", cart) for cart in CARTS], [4] * len(CARTS))
-        equal([r("SREM", SMALL, "guest"), r("EXPIRE", SMALL, 3600)], [1, 1])
+        equal([r("SADD", SMALL, "visitor"), r("EXPIRE", SMALL, 3600)], [1, 1])
 
 
 @case
@@ -109,21 +109,25 @@ def their_own_additions_do_not_make_a_removal_succeed() -> None:
     key = "{key}partial"
     with cluster.redis(fallbacks[0]) as r:
         equal(r("ZADD", key, 1, "new"), 1)
-        expect_refusals(r, removals(key), ("ZADD", key, 1, "new"))
-        equal(r("ZREM", key, "new"), 1)
-        expect_refusals(r, removals(key), ("ZADD", key, 1, "new"))
+        expect_refusals(r, [*removals(key), ("ZREM", key, "new")], ("ZADD", key, 1, "new"))
+        text = "{key}text"
+        equal(r("SET", text, "a"), "OK")
+        expect_refusals(r, [("DEL", text), ("GETDEL", text), ("EXPIRE", text, -1)], ("SET", text, "b"))
+        assert is_refusal(r.pipeline([("CW.DEL", text)])[0])
+        equal(r("GET", text), b"a")
         equal(r("INCR", "{key}counter"), 1)
         expect_refusals(r, [("DEL", "{key}counter"), ("GETDEL", "{key}counter")], ("INCR", "{key}counter"))
 
 
 @case
-def they_expire_what_they_create_and_delete_a_string_that_they_have() -> None:
+def they_expire_what_they_create_and_delete_the_versions_of_a_context() -> None:
     key = "{key}window"
     with cluster.redis(fallbacks[0]) as r:
         equal([transaction(r, ("INCR", key), ("EXPIRE", key, 900, "NX")) for _ in range(2)], [[1, 1], [2, 0]])
         equal(r("EXPIRE", key, 900, "NX"), 0)
-        for command in (("DEL", "{key}text"), ("EVAL", SCRIPT, 1, "{key}text", 1, "DEL")):
-            equal([r("SET", "{key}text", "a"), r(*command)], ["OK", 1])
+        r("CW.PUT", "{key}cart", "milk")
+        r("CW.DEL", "{key}cart", "CTX", r("CW.GET", "{key}cart")[0])
+        equal(r("EXISTS", "{key}cart"), 0)
 
 
 @case
@@ -131,17 +135,17 @@ def a_refused_removal_does_not_fail_the_additions_in_its_pipeline() -> None:
     key = "{key}pipelined"
     commands = [command for i, removal in enumerate(removals(key)) for command in (("ZADD", key, 1, i), removal)]
     with cluster.redis(fallbacks[0]) as r:
-        replies = r.pipeline([*commands, ("ZADD", key, 1, "last"), ("ZREM", key, 0)])
-        equal([*replies[::2], replies[-1]], [1] * (len(commands) // 2 + 2))
-        assert all(map(is_refusal, replies[1:-1:2])), replies
-        equal(r("ZCARD", key), len(commands) // 2)
+        replies = r.pipeline([*commands, ("ZADD", key, 1, "last")])
+        equal(replies[::2], [1] * (len(commands) // 2 + 1))
+        assert all(map(is_refusal, replies[1::2])), replies
+        equal(r("ZCARD", key), len(commands) // 2 + 1)
 
 
 @case
 def the_primaries_get_their_writes() -> None:
     for k in owners:
         cluster.run("start", k)
-    await_replies(cluster.redis(owners[0]), [("SCARD", SMALL), ("HLEN", LARGE)], [PAGED, PAGED + 1])
+    await_replies(cluster.redis(owners[0]), [("SCARD", SMALL), ("HLEN", LARGE)], [PAGED + 2, PAGED + 1])
 
 
 finish()

@@ -671,7 +671,7 @@ static void play_late_handover(struct sim *s)
         .op = (what), .type = MERGEABLE_HASH, .member = (which), .value = 7                        \
     }
 
-/* Only the primaries have member 0, so the fallbacks must refuse to remove it. They still accept additions, and can remove those. */
+/* Only the primaries have member 0, so the fallbacks must refuse to remove it, even after they have added it too. */
 static void play_blind_removal(struct sim *s)
 {
     static const struct model_request removals[] = {
@@ -680,11 +680,13 @@ static void play_blind_removal(struct sim *s)
         {2, {ON_HASH(MODEL_DEL, 0), ON_HASH(MODEL_ASSIGN, LAST_MEMBER)}},
         {2, {ON_HASH(MODEL_ASSIGN, LAST_MEMBER), ON_HASH(MODEL_REMOVE, 0)}},
         {2, {ON_HASH(MODEL_ASSIGN, LAST_MEMBER), ON_HASH(MODEL_DEL, 0)}},
+        {2, {ON_HASH(MODEL_ASSIGN, 0), ON_HASH(MODEL_REMOVE, 0)}},
+        {2, {{.op = MODEL_ASSIGN, .type = MERGEABLE_STRING, .value = 7}, ON_HASH(MODEL_DEL, 0)}},
         {1, {{.op = MODEL_EXPIRE, .expiry_ms = 1}}}};
     enum { REMOVALS = sizeof removals / sizeof removals[0] };
 
     run_only(s, ALL_NODES & ~PRIMARIES);
-    /* The fallbacks first have no copy, then an empty one, and then a paged one. */
+    /* The fallbacks first have no copy, then a small one, and then a paged one. */
     for (unsigned round = 0; round < 3; round++) {
         for (unsigned i = 0; i < REMOVALS; i++) {
             client_check_attempt(s, history_add_write(s, KEY, removals[i]),
@@ -696,7 +698,6 @@ static void play_blind_removal(struct sim *s)
                 sim_fail(s, "fallbacks do not refuse removal %u of a member that they lack", i);
         }
         set_members(s, FALLBACK, FILLED, round == 0 ? FILLED + 1 : MODEL_MEMBERS);
-        run_command(s, LAST_FALLBACK, MODEL_REMOVE, FILLED);
     }
     run_only(s, ALL_NODES);
     pass_time(s, LONG_US);
