@@ -259,6 +259,15 @@ static bool is_in_touch(const struct antientropyd *a)
     return false;
 }
 
+static bool has_reverted_replica(const struct antientropyd *a)
+{
+    for (uint32_t p = 0;
+         a->touch_known && a->seen_epoch == TOUCH_REVERTED && p < a->vnodes.partitions; p++)
+        if (a->vnodes.info[p].standing == STANDING_AWAY && !a->vnodes.info[p].surplus)
+            return true;
+    return false;
+}
+
 static int save_touch(void *arg)
 {
     const struct antientropyd *a = arg;
@@ -284,7 +293,7 @@ static void touch(struct antientropyd *a)
         a->view.self == RING_NO_OWNER || !is_in_touch(a) || a->toucher.busy)
         return;
     a->touched_us = now;
-    a->touch_epoch = a->view.epoch;
+    a->touch_epoch = has_reverted_replica(a) ? TOUCH_REVERTED : a->view.epoch;
     a->touch_ms = clock_wall_ms();
     int rc = aside_run(&a->toucher, save_touch, on_touched, a);
 

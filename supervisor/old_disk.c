@@ -1,9 +1,11 @@
 /* Renews the replicas of a running node. See old_disk.h. */
 #include "supervisor/old_disk.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "ipc/child.h"
+#include "store/fs/touch.h"
 #include "supervisor/process.h"
 #include "supervisor/rolled_back.h"
 #include "supervisor/stages.h"
@@ -31,8 +33,9 @@ static void kill_replicas(struct node *n)
 static void renew_replicas(struct node *n)
 {
     const char *dir = n->conf.node.data_dir;
-    int rc = rolled_back_write_marks(dir);
+    int rc = store_touch_save(dir, TOUCH_REVERTED, clock_wall_ms());
 
+    rc = rc != 0 ? rc : rolled_back_write_marks(dir);
     n->renews_replicas = false;
     if (rc != 0) {
         log_error("cannot mark %s as rolled back: %s; stopping the node", dir, err_text(rc));

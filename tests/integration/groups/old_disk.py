@@ -6,6 +6,7 @@ import shutil
 import signal
 import struct
 import subprocess
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -31,10 +32,11 @@ def start(*some: Node, settings: str = SETTINGS) -> None:
         node.serves(3)
 
 
-def signal_children(node: Node, number: int) -> None:
+def signal_children(node: Node, number: int, name: str = "") -> None:
     assert node.process is not None
     for pid in Path(f"/proc/{node.process.pid}/task/{node.process.pid}/children").read_text().split():
-        os.kill(int(pid), number)
+        if name in Path(f"/proc/{pid}/cmdline").read_text():
+            os.kill(int(pid), number)
 
 
 def take_snapshot(node: Node) -> None:
@@ -213,6 +215,27 @@ def an_update_on_a_reverted_node_revives_no_purged_key() -> None:
         call(db3, "HSET", key, "new", 1, database=0)
     for node in nodes:
         equal([call(node, "HKEYS", key, database=0) for key in KEYS], [[b"new"]] * len(KEYS))
+
+
+@case
+def a_reverted_node_does_not_serve_its_old_values_alone() -> None:
+    wipe_all(nodes)
+    start(*nodes)
+    write(db3, "old")
+    eventually("the node has noted its ring", Path(db3.data, "in-touch").exists)
+    restart_after_snapshot(db3)
+    stop_all([db2, db3])
+    revert(db3)
+    signal_children(db1, signal.SIGSTOP, "antientropyd")  # db1 still answers gossip, but repairs nothing
+    db3.start(SEEDS, cluster=SETTINGS, env=SAME_FILES)
+    db3.logs("is marked as rolled back")
+    db1.crash()
+    time.sleep(18)  # longer than a node that was merely offline waits for a primary
+    with db3.connect() as r:
+        replies = r.pipeline([("CW.GET", key, "R", 1) for key in KEYS])
+    assert all(str(reply).startswith("NOQUORUM") for reply in replies), replies
+    start(db1, db2)
+    everyone_reads("lost 2")
 
 
 @case
