@@ -13,6 +13,7 @@
 #include "workers/database/database_info.h"
 #include "workers/database/relaxed.h"
 #include "workers/dispatch/transaction_split.h"
+#include "workers/pubsub/pubsub.h"
 
 #include <stdio.h>
 
@@ -157,6 +158,9 @@ static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_S
         return "ERR Command not allowed inside a transaction";
     if (flush_needs_cache(call) && is_no_cache(call))
         return CALL_FLUSH_DISABLED;
+    /* A message is published after the commit, when it is too late to refuse the transaction. */
+    if (c->flags & CMD_PUBLISHES && cmd_publish_refusal(call->argv) != NULL)
+        return cmd_publish_refusal(call->argv);
     if (database_is_linearizable(call->conn))
         return database_refusal(call, text);
     if (c->flags & CMD_LINEARIZABLE_ONLY)
@@ -420,6 +424,7 @@ static const char *check(struct call *call, char text[CALL_ERROR_SIZE])
 {
     struct transaction *t = &call->conn->transaction;
     bool linearizable = database_is_linearizable(call->conn), refused = false;
+    size_t updated_bytes = 0;
     uint32_t keys = 0;
 
     if (t->aborted)
@@ -438,12 +443,16 @@ static const char *check(struct call *call, char text[CALL_ERROR_SIZE])
         t->local += *at.place != PLACE_LEADER;
         t->scripts |= database_needs_rules(&at.call);
         keys += keys_used(&at.call);
+        updated_bytes += at.call.command->flags & CMD_MERGEABLE ? at.encoded.len : 0;
         refused |= queue_refusal(&at.call, text) != NULL;
     }
     if (!cursor_close(&at))
         return DISCARDED "the server is out of memory";
     if (refused)
         return DISCARDED "the configuration has changed, and a command is no longer allowed";
+    /* One command on a key would fail by itself, and the other commands would run. */
+    if (!linearizable && updated_bytes > LIMIT_VALUE - REQUEST_HEADER && keys == 1)
+        return DISCARDED "a command exceeds maximum allowed size (8388608 bytes in database 0)";
     const char *advice = linearizable || keys <= 1 ? NULL : place_updates(call);
 
     if (advice == NULL)

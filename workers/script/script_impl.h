@@ -13,6 +13,7 @@
 
 /* The most bytes that cjson, cmsgpack or struct encode or decode at once. */
 #define SCRIPT_CODEC_BYTES ((size_t)16 << 20)
+#define SCRIPT_CODEC_LIMIT "cjson, cmsgpack and struct cannot handle more than 16 MiB in one call"
 
 /* The time is checked after this many steps. Handling SCRIPT_STEP_BYTES counts as one step. */
 #define SCRIPT_STEPS      256
@@ -50,6 +51,8 @@ struct script_vm {
     bool called;       /* it has run a command in this time slice */
     uint32_t switches; /* how often it has left the thread for a command */
     enum script_end end;
+    const char *unsupported; /* part of the last error that Redis might not raise, or NULL */
+    char refusal[512];
 
     size_t used, collected; /* bytes now, and after the last full collection */
     size_t used_before;     /* the current script */
@@ -120,6 +123,9 @@ static inline void script_vm_long_step(lua_State *lua, struct script_vm *vm)
 
 /* End the script because of its memory. */
 int script_vm_no_memory(lua_State *lua);
+
+/* End the script with SCRIPT_REFUSED. */
+int script_vm_refuse(lua_State *lua, const char *reason);
 
 static inline struct slice script_to_slice(lua_State *lua, int at)
 {

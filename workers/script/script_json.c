@@ -31,7 +31,7 @@ static void measure(lua_State *lua, size_t *bytes, unsigned depth)
     script_vm_step(lua, script_vm_of(lua));
     *bytes += 4 + (lua_type(lua, -1) == LUA_TSTRING ? lua_objlen(lua, -1) : 0);
     if (*bytes > SCRIPT_CODEC_BYTES)
-        luaL_error(lua, "Cannot serialise more than %d bytes", (int)SCRIPT_CODEC_BYTES);
+        script_vm_refuse(lua, SCRIPT_CODEC_LIMIT);
     if (!lua_istable(lua, -1))
         return;
     if (depth > DEPTH || !lua_checkstack(lua, 3))
@@ -56,7 +56,7 @@ static int encode(lua_State *lua)
     if (lua_gettop(lua) == 1)
         measure(lua, &bytes, 1);
     if (bytes > SCRIPT_CODEC_BYTES)
-        return luaL_error(lua, "Cannot serialise more than %d bytes", (int)SCRIPT_CODEC_BYTES);
+        return script_vm_refuse(lua, SCRIPT_CODEC_LIMIT);
     if (bytes > LOOP_BYTES)
         script_vm_leave_loop(script_vm_of(lua));
     script_vm_of(lua)->spoiled |= bytes > BUFFER_KEEP;
@@ -94,7 +94,7 @@ static int decode(lua_State *lua)
     struct slice text = script_check_slice(lua, 1);
 
     if (text.len > SCRIPT_CODEC_BYTES)
-        return luaL_error(lua, "Cannot parse more than %d bytes", (int)SCRIPT_CODEC_BYTES);
+        return script_vm_refuse(lua, SCRIPT_CODEC_LIMIT);
     if (text.len > LOOP_BYTES)
         script_vm_leave_loop(vm);
     script_vm_step_bytes(lua, vm, text.len);

@@ -18,7 +18,7 @@ static int write_bytes(void *arg, const char *data, size_t len)
 
     script_vm_step_bytes(lua, vm, len);
     if (buf_len(&vm->bytes) + len > SCRIPT_CODEC_BYTES)
-        return luaL_error(lua, "Cannot pack more than %d bytes", (int)SCRIPT_CODEC_BYTES);
+        return script_vm_refuse(lua, SCRIPT_CODEC_LIMIT);
     return buf_append(&vm->bytes, data, len) == 0 ? 0 : script_vm_no_memory(lua);
 }
 
@@ -127,7 +127,7 @@ static void unpack_table(lua_State *lua, struct slice *rest, uint64_t count, boo
                          unsigned depth)
 {
     if (depth == UNPACK_DEPTH)
-        luaL_error(lua, "Too many nested tables in input.");
+        script_vm_refuse(lua, "too many nested tables in the input of cmsgpack");
     lua_newtable(lua);
     for (uint64_t i = 1; i <= count; i++) {
         if (map)

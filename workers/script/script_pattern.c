@@ -205,7 +205,7 @@ static const uint8_t *match_items(struct matcher *m, const uint8_t *s, const uin
 static const uint8_t *match(struct matcher *m, const uint8_t *s, const uint8_t *p)
 {
     if (++m->depth > DEPTH)
-        luaL_error(m->lua, "pattern too complex");
+        script_vm_refuse(m->lua, "pattern too complex");
     script_vm_step(m->lua, m->vm);
     s = match_items(m, s, p);
     m->depth--;

@@ -82,7 +82,8 @@ static bool run_command(lua_State *lua)
     resp_clear(&vm->reply);
     vm->reply.protocol = vm->protocol;
     script_vm_enter_loop(lua);
-    vm->env.call(vm->env.arg, (uint32_t)lua_gettop(lua), argv, &vm->reply);
+    error = vm->env.call(vm->env.arg, (uint32_t)lua_gettop(lua), argv, &vm->reply);
+    vm->unsupported = error != NULL ? error : vm->unsupported;
     if (resp_len(&vm->reply) == 0 && !vm->reply.failed)
         vm->end = SCRIPT_STOPPED;
     script_vm_check(lua);

@@ -39,6 +39,7 @@
 #define KILLED(command) "ERR Script killed by user with " command " KILL; nothing was changed"
 #define LIBRARY_MISSING                                                                            \
     "CLUSTERDOWN the leader has not received the function's library yet; nothing was changed"
+#define OTHER_DATABASE    "ERR SELECT of another database is not allowed: a script covers one database"
 #define TOO_MANY_MESSAGES "ERR the script publishes too much; nothing was changed or published"
 
 /* What a published message counts against LIMIT_PUBSUB_SCRIPT, besides its bytes. */
@@ -201,11 +202,16 @@ static const char *acl_refusal(const struct script_runner *r, const struct comma
     }
 }
 
+static const char *unsupported(const struct script_runner *r, const char *text)
+{
+    return r->txn->unsupported = text;
+}
+
 static const char *refusal(const struct script_runner *r, const struct command *c, uint32_t argc,
                            const struct slice *argv)
 {
     if (c == NULL)
-        return "ERR Unknown Redis command called from script";
+        return unsupported(r, "ERR Unknown Redis command called from script");
     if (!command_arity_ok(c, argc))
         return "ERR Wrong number of args calling Redis command from script";
     if (c->flags & CMD_NOSCRIPT)
@@ -219,7 +225,7 @@ static const char *refusal(const struct script_runner *r, const struct command *
     bool may_flush = r->engine->conf.allow_flush ||
                      (data_config_evicts(&r->txn->state.config) && !r->txn->state.loading);
 
-    return c->flags & CMD_FLUSHES && !may_flush ? CALL_FLUSH_DISABLED : NULL;
+    return c->flags & CMD_FLUSHES && !may_flush ? unsupported(r, CALL_FLUSH_DISABLED) : NULL;
 }
 
 static void reply_time(uint64_t ms, struct resp_out *reply)
@@ -240,9 +246,9 @@ static void reply_wait(uint32_t counts, struct resp_out *reply)
         resp_integer(reply, 0);
 }
 
-static void reply_select(const struct data_keyspace *keyspace, struct slice index,
-                         struct resp_out *reply)
+static void reply_select(const struct script_runner *r, struct slice index, struct resp_out *reply)
 {
+    const struct data_keyspace *keyspace = r->keyspace;
     int64_t n;
 
     if (!number_parse_int64(index, &n))
@@ -250,8 +256,7 @@ static void reply_select(const struct data_keyspace *keyspace, struct slice inde
     else if (n < 0 || n >= keyspace->databases)
         resp_error(reply, "ERR DB index is out of range");
     else if (n != keyspace->database)
-        resp_error(reply,
-                   "ERR SELECT of another database is not allowed: a script covers one database");
+        resp_error(reply, unsupported(r, OTHER_DATABASE));
     else
         resp_ok(reply);
 }
@@ -266,7 +271,7 @@ static void publish(struct script_runner *r, bool sharded, const struct slice *a
                                   : -1;
 
     if (count < 0) {
-        resp_error(reply, error != NULL ? error : CMD_PUBLISH_TOO_SLOW);
+        data_script_fail(r->txn, -ERR_DENIED, error != NULL ? error : CMD_PUBLISH_TOO_SLOW);
         return;
     }
     r->published += argv[1].len + argv[2].len + MESSAGE_OVERHEAD;
@@ -312,7 +317,8 @@ static void call_data_command(struct script_runner *r, const struct command *c, 
         script_predict_reply(&r->predictor, c, argc, argv, reply);
 }
 
-static void call_command(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply)
+static const char *call_command(void *arg, uint32_t argc, const struct slice *argv,
+                                struct resp_out *reply)
 {
     struct script_runner *r = arg;
     const struct command *c = command_lookup(argc, argv);
@@ -322,9 +328,10 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     for (uint32_t i = 0; i < argc; i++)
         bytes += argv[i].len;
     if (!data_admit(r->txn, bytes) && !is_probing(r))
-        return;
+        return NULL;
     if (r->update != NULL && !script_update_admit(r->update, c, argc, argv, r->failure))
-        return;
+        return NULL;
+    r->txn->unsupported = NULL;
     const char *error = refusal(r, c, argc, argv);
 
     r->txn->in_script = true;
@@ -350,10 +357,11 @@ static void call_command(void *arg, uint32_t argc, const struct slice *argv, str
     else if (c->flags & CMD_SCRIPT_WAIT)
         reply_wait(argc - 2, reply);
     else if (c->flags & CMD_SELECTS)
-        reply_select(r->keyspace, argv[1], reply);
+        reply_select(r, argv[1], reply);
     else
-        resp_error(reply, "ERR This Redis command is not allowed from script");
+        resp_error(reply, unsupported(r, "ERR This Redis command is not allowed from script"));
     r->txn->in_script = false;
+    return r->txn->unsupported;
 }
 
 static int allows(void *arg, uint32_t argc, const struct slice *argv)
@@ -377,8 +385,12 @@ static void run_in_vm(struct script_runner *r, const struct script_run *run, str
                                    data_reply_limit(r->txn),
                                    r->keyspace->remote != NULL};
 
-    if (await_vm(r) && script_vm_run(r->vm, &env, run, reply) == SCRIPT_NO_MEMORY)
+    enum script_end end = await_vm(r) ? script_vm_run(r->vm, &env, run, reply) : SCRIPT_STOPPED;
+
+    if (end == SCRIPT_NO_MEMORY)
         data_script_fail(r->txn, -ERR_LIMIT, SCRIPT_TOO_BIG);
+    if (end == SCRIPT_REFUSED)
+        data_script_fail(r->txn, -ERR_DENIED, script_vm_refusal(r->vm));
 }
 
 static bool take_shebang(struct script_runner *r, struct slice *text, struct resp_out *reply)

@@ -18,8 +18,13 @@ static int refuse_change(lua_State *lua)
 
 static int refuse_global(lua_State *lua)
 {
-    return luaL_error(lua, "Script attempted to access nonexistent global variable '%s'",
-                      lua_isstring(lua, 2) ? lua_tostring(lua, 2) : "?");
+    static const char *const in_redis[] = {"coroutine", "getfenv", "load", "loadstring", "setfenv"};
+    const char *name = lua_isstring(lua, 2) ? lua_tostring(lua, 2) : "?";
+
+    for (size_t i = 0; i < sizeof in_redis / sizeof *in_redis; i++)
+        if (strcmp(name, in_redis[i]) == 0)
+            script_vm_of(lua)->unsupported = in_redis[i];
+    return luaL_error(lua, "Script attempted to access nonexistent global variable '%s'", name);
 }
 
 /* Replace the table on top by its read-only view. `shown` is the index of what getmetatable() returns. */

@@ -88,7 +88,7 @@ static uint8_t *extend(lua_State *lua, size_t len)
 
     script_vm_step_bytes(lua, script_vm_of(lua), len);
     if (buf_len(bytes) + len > SCRIPT_CODEC_BYTES)
-        luaL_error(lua, "Cannot pack more than %d bytes", (int)SCRIPT_CODEC_BYTES);
+        script_vm_refuse(lua, SCRIPT_CODEC_LIMIT);
     uint8_t *to = buf_reserve(bytes, len + 1);
 
     if (to == NULL) {

@@ -11,7 +11,7 @@
 bool script_update_offers(const struct command *c, uint32_t argc, const struct slice *argv);
 
 /* If the update cannot run the command, this fails the whole transaction, so that pcall() cannot hide the refusal. The transaction
- * then refers to `failure`. `c` is NULL for an unknown command, which is an ordinary error, as in Redis. */
+ * then refers to `failure`. `c` is NULL for an unknown command, whose error the script may catch. */
 bool script_update_admit(const struct update_script *script, const struct command *c, uint32_t argc,
                          const struct slice *argv, char failure[SCRIPT_UPDATE_FAILURE]);
 

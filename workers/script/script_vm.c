@@ -11,6 +11,7 @@
 #include "base/number.h"
 #include "workers/script/script_string.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #define CACHED_SCRIPTS    1000
@@ -253,6 +254,22 @@ int script_vm_no_memory(lua_State *lua)
     return 0;
 }
 
+int script_vm_refuse(lua_State *lua, const char *reason)
+{
+    struct script_vm *vm = script_vm_of(lua);
+
+    script_vm_check(lua);
+    snprintf(vm->refusal, sizeof vm->refusal, "ERR %s; nothing was changed", reason);
+    vm->end = SCRIPT_REFUSED;
+    script_vm_check(lua);
+    return 0;
+}
+
+const char *script_vm_refusal(const struct script_vm *vm)
+{
+    return vm->refusal;
+}
+
 static void close_lua(struct script_vm *vm)
 {
     if (vm->lua != NULL)
@@ -429,6 +446,10 @@ static void reply_raised(lua_State *lua)
         lua_pushfstring(lua, "%s script: %s, on %s:%d.", lua_tostring(lua, -1), vm->run.name,
                         vm->run.library.len > 0 ? SCRIPT_LIBRARY_CHUNK_NAME : SCRIPT_CHUNK_NAME,
                         vm->error_line));
+    if (vm->unsupported == NULL || strstr(lua_tostring(lua, -1), vm->unsupported) == NULL)
+        return;
+    snprintf(vm->refusal, sizeof vm->refusal, "%s", lua_tostring(lua, -1));
+    vm->end = SCRIPT_REFUSED;
 }
 
 static int run_job(lua_State *lua)
@@ -469,6 +490,7 @@ static void execute(struct script_vm *vm, lua_CFunction job)
     int rc = 0;
 
     vm->end = SCRIPT_REPLIED;
+    vm->unsupported = NULL;
     vm->protocol = 2;
     vm->error_line = 1;
     vm->interval = 0;

@@ -30,8 +30,9 @@ struct script_env {
     void *arg;
 
     /* Run a command, and write one reply in reply->protocol. Without a reply, the script is stopped. It may
-     * switch to another stack meanwhile. */
-    void (*call)(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply);
+     * switch to another stack meanwhile. Returns the static text of the error if Redis might have run the command, and
+     * otherwise NULL. */
+    const char *(*call)(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply);
 
     /* May the script's user run this command? 1, 0, or -1 if it is no valid command. */
     int (*allows)(void *arg, uint32_t argc, const struct slice *argv);
@@ -55,7 +56,10 @@ struct script_env {
 enum script_end {
     SCRIPT_REPLIED, /* the reply is written; it may be an error that the script raised */
     SCRIPT_STOPPED, /* by `pause` or `call`; no reply is written, as with the next */
-    SCRIPT_NO_MEMORY
+    SCRIPT_NO_MEMORY,
+
+    /* By a limit that Redis lacks, or by an unsupported feature whose error it has not caught. The caller must undo it. */
+    SCRIPT_REFUSED
 };
 
 struct script_run {
@@ -71,6 +75,9 @@ struct script_run {
 /* wake_fd is a borrowed eventfd, which is written when the interpreter stops being away. NULL without memory
  * or a thread. */
 struct script_vm *script_vm_new(int wake_fd);
+
+/* The error for SCRIPT_REFUSED. It is valid until the next script runs. */
+const char *script_vm_refusal(const struct script_vm *vm);
 
 /* Waits for the background thread. */
 void script_vm_free(struct script_vm *vm);

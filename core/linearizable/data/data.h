@@ -132,6 +132,7 @@ struct data_txn {
 
     /* The host sets this while a script calls a command. */
     bool in_script;
+    const char *unsupported; /* see data_call_unsupported(); the host clears it */
 
     /* The database had reached maxmemory at data_begin(), and nothing could be evicted. Commands with CMD_DENYOOM are
      * refused. The host may clear this for a script. */

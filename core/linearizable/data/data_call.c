@@ -16,6 +16,11 @@
     "ERR a sharded database allows no leases, locks or revisions in a transaction or script; "     \
     "nothing was changed"
 
+#define LONG_KEY    "ERR key exceeds maximum allowed size (65536 bytes)"
+#define LONG_VALUE  "ERR string exceeds maximum allowed size (8388608 bytes)"
+#define LONG_STRING "ERR string exceeds maximum allowed size (536870912 bytes)"
+_Static_assert(LIMIT_KEY == 65536 && LIMIT_VALUE == 8388608 && LIMIT_STRING == 536870912, "texts");
+
 /* By line of the table. The leader's argument of CMD_FILTERS_KEYS counts toward the arity. */
 static const struct data_command commands[] = {
 #define X(name, run, data, arity, flags, first, last, step, ...)                                   \
@@ -57,21 +62,25 @@ static bool is_key(const struct data_command *command, uint32_t i)
            (position - command->first_key) % command->key_step == 0;
 }
 
-static bool check(const struct data_command *command, uint32_t argc, const struct slice *argv,
-                  uint32_t string_limit, struct resp_out *reply)
+static bool check(struct data_call *call)
 {
-    uint32_t most = command->flags & CMD_LARGE_VALUES ? string_limit : LIMIT_VALUE;
-    struct data_call call = {NULL, command, argc, argv, reply};
+    const struct data_command *command = call->command;
+    uint32_t argc = call->argc;
 
     if (command->arity > 0 ? argc != (uint32_t)command->arity : argc < (uint32_t)-command->arity)
-        return data_call_wrong_arity(&call);
+        return data_call_wrong_arity(call);
     for (uint32_t i = 1; i < argc; i++) {
-        if (argv[i].len > LIMIT_KEY && is_key(command, i))
-            return data_call_check_key(&call, i);
-        if (argv[i].len > most) {
-            resp_errorf(reply, "ERR string exceeds maximum allowed size (%u bytes)", most);
-            return false;
-        }
+        size_t len = call->argv[i].len;
+
+        if (len <= LIMIT_KEY)
+            continue;
+        if (is_key(command, i))
+            return data_call_check_key(call, i);
+        uint32_t most =
+            command->flags & CMD_LARGE_VALUES ? data_txn_string_limit(call->txn) : LIMIT_VALUE;
+
+        if (len > most)
+            return data_call_limit(call, most == LIMIT_VALUE ? LONG_VALUE : LONG_STRING);
     }
     return true;
 }
@@ -110,8 +119,7 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
     data_txn_start_command(txn);
     txn->command_reply = reply;
     txn->reads = command->flags & CMD_READONLY;
-    if (check(command, argc, argv, data_txn_string_limit(txn), reply) &&
-        (!txn->full || has_room(&call)))
+    if (check(&call) && (!txn->full || has_room(&call)))
         command->run(&call);
     if (command->flags & (CMD_WRITE | CMD_KEYSPACE | CMD_COORDINATION)) {
         if (txn->declares_dependencies)
@@ -189,6 +197,19 @@ bool data_call_error(struct data_call *call, const char *text)
     return false;
 }
 
+bool data_call_limit(struct data_call *call, const char *text)
+{
+    if (!call->txn->alone || call->txn->in_script)
+        data_script_fail(call->txn, -ERR_DENIED, text);
+    return data_call_error(call, text);
+}
+
+bool data_call_unsupported(struct data_call *call, const char *text)
+{
+    call->txn->unsupported = text;
+    return call->txn->in_script ? data_call_error(call, text) : data_call_limit(call, text);
+}
+
 bool data_call_wrong_arity(struct data_call *call)
 {
     resp_errorf(call->reply, "ERR wrong number of arguments for '%s' command", call->command->name);
@@ -264,10 +285,7 @@ bool data_call_coordinates(struct data_call *call)
 
 bool data_call_check_key(struct data_call *call, uint32_t i)
 {
-    if (call->argv[i].len <= LIMIT_KEY)
-        return true;
-    resp_errorf(call->reply, "ERR key exceeds maximum allowed size (%u bytes)", LIMIT_KEY);
-    return false;
+    return call->argv[i].len <= LIMIT_KEY || data_call_limit(call, LONG_KEY);
 }
 
 bool data_call_check_type(struct data_call *call, const struct data_key *key, enum data_type type)

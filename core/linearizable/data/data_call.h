@@ -54,6 +54,14 @@ bool data_call_is(struct slice argument, const char *word);
 
 /* Write an error reply. Returns false. */
 bool data_call_error(struct data_call *call, const char *text);
+
+/* The same for a limit that Redis does not have. Programs do not expect such an error halfway, so it fails a whole transaction or
+ * script. The text must be static. */
+bool data_call_limit(struct data_call *call, const char *text);
+
+/* Likewise for a feature that only Redis has. A script may catch this error, because libraries probe for features. */
+bool data_call_unsupported(struct data_call *call, const char *text);
+
 bool data_call_wrong_arity(struct data_call *call);
 
 /* Takes the result of a parser of data_options.h. */

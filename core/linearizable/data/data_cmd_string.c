@@ -350,7 +350,8 @@ static void write_range(struct data_call *call, struct data_key *key, uint64_t o
                         struct slice bytes)
 {
     if (offset + bytes.len > data_txn_string_limit(call->txn)) {
-        data_call_error(call, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+        (data_txn_allows_large(call->txn) ? data_call_error : data_call_limit)(
+            call, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
         return;
     }
     data_bytes_write(call->txn, key, offset, bytes);

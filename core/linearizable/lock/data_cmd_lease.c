@@ -236,7 +236,8 @@ static void grant(struct data_call *call)
                               &ttl_ms))
         return;
     if (txn->state.leases >= LIMIT_LEASES) {
-        resp_errorf(call->reply, "ERR too many leases (at most %u per database)", LIMIT_LEASES);
+        _Static_assert(LIMIT_LEASES == 100000, "text");
+        data_call_limit(call, "ERR too many leases (at most 100000 per database)");
         return;
     }
     struct data_lease lease = {

@@ -81,11 +81,10 @@ static bool parse_lock(struct data_call *call, struct lock_options *options)
         else if (!data_call_timeout_ms(call, i + 1, &options->wait_ms))
             return false;
     }
-    if (options->value.len <= LIMIT_LOCK_VALUE)
-        return true;
-    resp_errorf(call->reply, "ERR the value of a lock exceeds maximum allowed size (%u bytes)",
-                LIMIT_LOCK_VALUE);
-    return false;
+    _Static_assert(LIMIT_LOCK_VALUE == 65536 && LIMIT_LEASE_LOCKS == 10000, "texts");
+    return options->value.len <= LIMIT_LOCK_VALUE ||
+           data_call_limit(call,
+                           "ERR the value of a lock exceeds maximum allowed size (65536 bytes)");
 }
 
 /* A waiter is also woken when its lease ends, or when a retry on another connection has got the lock. */
@@ -117,8 +116,7 @@ void data_cmd_lock(struct data_call *call)
         return;
     }
     if (lease.locks >= LIMIT_LEASE_LOCKS) {
-        resp_errorf(call->reply, "ERR too many locks for one lease (at most %u)",
-                    LIMIT_LEASE_LOCKS);
+        data_call_limit(call, "ERR too many locks for one lease (at most 10000)");
         return;
     }
     bool waits = wait != NULL && options.wait_ms >= 0;

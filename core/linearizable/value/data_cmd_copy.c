@@ -127,7 +127,7 @@ static bool parse_copy(struct data_call *call, bool *replace)
             return data_call_error(call, "ERR DB index is out of range");
     }
     if (database != keyspace->database)
-        return data_call_error(call, "ERR COPY to another database is not supported");
+        return data_call_unsupported(call, "ERR COPY to another database is not supported");
     if (slice_equal(call->argv[1], call->argv[2]))
         return data_call_error(call, "ERR source and destination objects are the same");
     return true;

@@ -325,8 +325,8 @@ void data_cmd_restore(struct data_call *call)
     if (rc == -ERR_NOMEM) {
         data_txn_fail(call->txn, rc);
     } else if (rc == -ERR_VERSION) {
-        data_call_error(call, "ERR Bad data format: RESTORE takes the types of Redis 7.4 and "
-                              "Valkey 9, without modules");
+        data_call_unsupported(call, "ERR Bad data format: RESTORE takes the types of Redis 7.4 and "
+                                    "Valkey 9, without modules");
     } else if (rc != 0) {
         data_call_error(call, "ERR Bad data format");
     } else if (!value.has_expiries || data_call_accept(call, hash_expiry_refusal(call->txn))) {

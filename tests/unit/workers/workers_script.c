@@ -32,13 +32,14 @@ static struct loop {
     char reply[128];
 } loop;
 
-static void call(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply)
+static const char *call(void *arg, uint32_t argc, const struct slice *argv, struct resp_out *reply)
 {
     (void)arg;
     loop.calls++;
     loop.calls_elsewhere += !pthread_equal(pthread_self(), loop_thread);
     if (!slice_equal(argv[0], slice_str("fail")))
         resp_bulk(reply, argv[argc - 1]);
+    return NULL;
 }
 
 static int allows(void *arg, uint32_t argc, const struct slice *argv)
