@@ -126,7 +126,7 @@ def they_expire_what_they_create_and_delete_the_versions_of_a_context() -> None:
         equal([transaction(r, ("INCR", key), ("EXPIRE", key, 900, "NX")) for _ in range(2)], [[1, 1], [2, 0]])
         equal(r("EXPIRE", key, 900, "NX"), 0)
         r("CW.PUT", "{key}cart", "milk")
-        r("CW.DEL", "{key}cart", "CTX", r("CW.GET", "{key}cart")[0])
+        r("CW.DEL", "{key}cart", "CTX", r("CW.GET", "{key}cart")[1])
         equal(r("EXISTS", "{key}cart"), 0)
 
 

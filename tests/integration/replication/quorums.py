@@ -79,7 +79,8 @@ def all_nodes_see_what_a_fallback_has_taken_for_the_only_replica():
     for i, key in enumerate(keys):
         others[i % 3]("SET", key, "x")
         equal([r("GET", key) for r in others], [b"x"] * 3, key)
-        equal(others[(i + 1) % 3]("DEL", key), 1, key)
+        refused("NOQUORUM need PR=1 got 0", "DEL", key)
+        others[(i + 1) % 3]("CW.DEL", key, "CTX", one("CW.GET", key)[b"context"])
         equal([r("GET", key) for r in others], [None] * 3, key)
     cluster.run("start", 4)
     eventually("node 4 counts again", lambda: not isinstance(one.pipeline([("CW.GET", KEY, "PR", 3)])[0], Error))
