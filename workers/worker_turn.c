@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/object/mergeable_paged.h"
+#include "store/commit/commit_file.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/client/route.h"
 #include "workers/connection/connection.h"
@@ -447,6 +448,7 @@ static void on_slow_turn(void *arg)
         refreshed_us = w->engine.now_us;
         refresh_segments(w);
         worker_files_update(w);
+        commit_file_expire_index(w->engine.now_us);
     }
     bool idle = is_idle(w) && !reads_disk;
     uint64_t next_us = w->engine.now_us + (idle ? idle_sleep_us(w) : SLOW_TURN_US);

@@ -3,6 +3,7 @@
 
 #include "base/buf.h"
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
@@ -11,7 +12,9 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <pthread.h>
 #include <sys/file.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { TYPE_HEADER = 1, TYPE_WRITE = 2 };
@@ -20,7 +23,8 @@ enum {
     HEADER_READS = 3,
     RECORD_MAX = COMMIT_WRITE_HEAD + COMMIT_WRITE_MAX,
     READ_BYTES = 256 << 10,
-    GROWTH_BYTES = 256 << 10
+    GROWTH_BYTES = 256 << 10,
+    INDEX_IDLE_US = 10000000
 };
 
 void commit_file_path(char *out, const char *folder, uint64_t id)
@@ -120,6 +124,24 @@ struct reader {
     bool damaged;
 };
 
+/* Where a valid record is. */
+struct place {
+    uint64_t member, position, len;
+};
+
+/* The committer rewrites the header before it acknowledges a batch. So a file with the same version has no further synced record. */
+struct version {
+    uint64_t id, start, synced, inode, changed_ns;
+};
+
+/* The index of the file that this process has scanned last. All its logs recover from the same file, on several threads. */
+static struct {
+    pthread_mutex_t mutex;
+    struct version version; /* all zero unless the file was intact */
+    struct buf places;
+    uint64_t used_us;
+} last = {.mutex = PTHREAD_MUTEX_INITIALIZER};
+
 static int read_header(struct reader *r)
 {
     uint8_t header[FILE_PAGE];
@@ -144,13 +166,13 @@ static int read_header(struct reader *r)
     return -ERR_CORRUPT;
 }
 
-/* Read enough for the longest record. A page that the disk cannot read becomes zeros. */
-static int fill(struct reader *r)
+/* Read until there are `needed` bytes, `step` at a time. A page that the disk cannot read becomes zeros. */
+static int fill(struct reader *r, size_t needed, size_t step)
 {
     ASSERT(r->file.capacity > 0);
-    while (buf_len(&r->bytes) < RECORD_MAX) {
+    while (buf_len(&r->bytes) < needed) {
         uint64_t offset = (r->position + buf_len(&r->bytes)) % r->file.capacity;
-        size_t len = min_u64(READ_BYTES, r->file.capacity - offset), got = 0;
+        size_t len = min_u64(step, r->file.capacity - offset), got = 0;
         uint8_t *room = buf_reserve(&r->bytes, len);
 
         if (room == NULL)
@@ -169,47 +191,37 @@ static int fill(struct reader *r)
     return 0;
 }
 
-static bool is_at_record(struct reader *r)
+static bool is_at_record(struct reader *r, size_t max_len)
 {
     uint8_t *record = buf_head(&r->bytes);
     uint64_t seed = r->file.id + r->position;
 
     /* After damage this runs for every byte, and the type spares it most checksums. */
     if ((r->damaged && load_le32(record + 12) - 1 >= UINT8_MAX) ||
-        !disk_record_verify(slice_of(record, RECORD_MAX), &seed)) {
-        if (r->damaged || r->position >= r->synced ||
-            !disk_record_correct(record, RECORD_MAX, seed))
+        !disk_record_verify(slice_of(record, max_len), &seed)) {
+        if (r->damaged || r->position >= r->synced || !disk_record_correct(record, max_len, seed))
             return false;
         log_warn("corrected a flipped bit in %s: check the disk", r->file.path);
     }
     return true;
 }
 
-static int read_writes(struct reader *r, struct commit_cursor *cursor,
-                       int (*visit)(void *arg, const struct commit_write *w), void *arg)
+/* Verify the whole file, and list its records. */
+static int scan(struct reader *r, struct buf *places)
 {
-    int err = read_header(r);
+    int err = 0;
 
-    while (err == 0 && (err = fill(r)) == 0) {
+    while (err == 0 && (err = fill(r, RECORD_MAX, READ_BYTES)) == 0) {
         size_t len = 1; /* after damage, the next record may begin at any byte */
 
-        if (is_at_record(r)) {
+        if (is_at_record(r, RECORD_MAX)) {
             const uint8_t *p = buf_head(&r->bytes) + DISK_RECORD_HEAD;
 
             len = disk_record_length(buf_head(&r->bytes));
             if (load_le32(p - 4) != TYPE_WRITE || len < COMMIT_WRITE_HEAD)
                 return -ERR_VERSION;
-            const struct commit_write w = {load_le64(p), load_le64(p + 8), load_le64(p + 16),
-                                           slice_of(p + 24, len - COMMIT_WRITE_HEAD)};
-            uint64_t end = w.offset + w.bytes.len;
-
-            if (visit != NULL && w.member == cursor->membership.member &&
-                (w.segment > cursor->segment ||
-                 (w.segment == cursor->segment && end > cursor->offset))) {
-                cursor->segment = w.segment;
-                cursor->offset = end;
-                err = visit(arg, &w);
-            }
+            err = buf_append(places, &(struct place){load_le64(p), r->position, len},
+                             sizeof(struct place));
         } else if (r->position < r->synced) {
             r->damaged = true;
         } else {
@@ -221,10 +233,85 @@ static int read_writes(struct reader *r, struct commit_cursor *cursor,
     return err;
 }
 
+/* List the records of one member. After -ERR_CORRUPT, these are the readable ones. */
+static int find_places(struct reader *r, uint64_t member, struct buf *out)
+{
+    struct stat st;
+    int err = fstat(r->file.fd, &st) == 0 ? read_header(r) : err_from_errno(errno);
+
+    if (err != 0)
+        return err;
+    const struct version version = {r->file.id, r->position, r->synced, st.st_ino,
+                                    (uint64_t)st.st_ctim.tv_sec * 1000000000 +
+                                        (uint64_t)st.st_ctim.tv_nsec};
+
+    pthread_mutex_lock(&last.mutex);
+    if (memcmp(&version, &last.version, sizeof version) != 0) {
+        buf_free(&last.places);
+        err = scan(r, &last.places);
+        /* A read error may pass, so it must not cost the other logs their IDs. */
+        last.version = err == 0 ? version : (struct version){0};
+    }
+    const struct place *places = (const void *)buf_head(&last.places);
+
+    for (size_t i = 0; i < buf_len(&last.places) / sizeof *places; i++)
+        if (places[i].member == member && buf_append(out, &places[i], sizeof *places) != 0)
+            err = -ERR_NOMEM;
+    last.used_us = clock_mono_us();
+    pthread_mutex_unlock(&last.mutex);
+    return err;
+}
+
+void commit_file_expire_index(uint64_t now_us)
+{
+    if (pthread_mutex_trylock(&last.mutex) != 0)
+        return;
+    if (now_us > last.used_us + INDEX_IDLE_US) {
+        buf_free(&last.places);
+        last.version = (struct version){0};
+    }
+    pthread_mutex_unlock(&last.mutex);
+}
+
+static int read_writes(struct reader *r, const struct buf *list, struct commit_cursor *cursor,
+                       int (*visit)(void *arg, const struct commit_write *w), void *arg)
+{
+    const struct place *places = (const void *)buf_head(list);
+    bool has_lost = false;
+    int err = 0;
+
+    for (size_t i = 0; err == 0 && i < buf_len(list) / sizeof *places; i++) {
+        size_t len = places[i].len;
+
+        buf_consume(&r->bytes, buf_len(&r->bytes));
+        r->position = places[i].position;
+        r->damaged = false;
+        if ((err = fill(r, len, len)) != 0)
+            break;
+        if (!is_at_record(r, len)) {
+            has_lost |= r->damaged || r->position < r->synced;
+            continue;
+        }
+        const uint8_t *p = buf_head(&r->bytes) + DISK_RECORD_HEAD;
+        const struct commit_write w = {load_le64(p), load_le64(p + 8), load_le64(p + 16),
+                                       slice_of(p + 24, len - COMMIT_WRITE_HEAD)};
+        uint64_t end = w.offset + w.bytes.len;
+
+        ASSERT(w.member == cursor->membership.member);
+        if (w.segment > cursor->segment || (w.segment == cursor->segment && end > cursor->offset)) {
+            cursor->segment = w.segment;
+            cursor->offset = end;
+            err = visit(arg, &w);
+        }
+    }
+    return err == 0 && has_lost ? -ERR_CORRUPT : err;
+}
+
 int commit_file_read(struct commit_cursor *cursor,
                      int (*visit)(void *arg, const struct commit_write *w), void *arg)
 {
     struct reader r = {.file.id = cursor->membership.id};
+    struct buf places = {0};
 
     if (r.file.id == 0)
         return 0;
@@ -232,8 +319,11 @@ int commit_file_read(struct commit_cursor *cursor,
     r.file.fd = file_open_to_read(r.file.path);
     if (r.file.fd < 0)
         return errno == ENOENT ? -ERR_CORRUPT : err_from_errno(errno);
-    int err = read_writes(&r, cursor, visit, arg);
+    int err = find_places(&r, cursor->membership.member, &places);
 
+    if (err == 0 || err == -ERR_CORRUPT)
+        err = read_writes(&r, &places, cursor, visit, arg) ?: err;
+    buf_free(&places);
     buf_free(&r.bytes);
     close(r.file.fd);
     return err;
@@ -279,9 +369,6 @@ int commit_file_restore(struct commit_cursor *cursor, const char *dir,
                         void (*segment_path)(char *out, const char *dir, uint64_t segment))
 {
     struct target t = {.dir = dir, .segment_path = segment_path, .fd = -1};
-
-    if (commit_file_read(cursor, NULL, NULL) == -ERR_VERSION)
-        return -ERR_VERSION;
     int err = commit_file_read(cursor, restore_write, &t);
 
     close_target(&t);

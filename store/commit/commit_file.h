@@ -65,9 +65,13 @@ struct commit_cursor {
 };
 
 /* Visit them, oldest first. -ERR_CORRUPT: the file is missing or damaged, so synced writes may be lost. The readable ones were
- * visited all the same. It corrects a flipped bit, but changes no file. -ERR_VERSION: it has a record of a later build. */
+ * visited all the same. It corrects a flipped bit, but changes no file. -ERR_VERSION: it has a record of a later build,
+ * and nothing was visited. The process scans an intact file once, and keeps an index of it. Any thread may call this. */
 int commit_file_read(struct commit_cursor *cursor,
                      int (*visit)(void *arg, const struct commit_write *w), void *arg);
+
+/* Free that index if it has not been used for a while. It does not block. */
+void commit_file_expire_index(uint64_t now_us);
 
 /* Write them into the segments in `dir`, and sync those. Errors as above, and those of the system. */
 int commit_file_restore(struct commit_cursor *cursor, const char *dir,
