@@ -19,6 +19,7 @@ static unsigned senders_of(enum control_kind kind)
 {
     switch (kind) {
     case CONTROL_READY:
+    case CONTROL_CAN_SERVE:
     case CONTROL_STATUS:
     case CONTROL_PONG:
     case CONTROL_RELOADED:

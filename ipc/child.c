@@ -16,6 +16,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/signalfd.h>
+#include <sys/socket.h>
 #include <unistd.h>
 
 static const char *program;
@@ -266,6 +267,19 @@ void child_handed_over(struct child *c)
 {
     if (c->channel >= 0)
         (void)channel_send(c->channel, &(struct channel_msg){.kind = CONTROL_HANDED_OVER});
+}
+
+bool child_await_ports(struct child *c)
+{
+    int listens = 1;
+
+    /* The supervisor opens the first address of the worker ports last. */
+    (void)getsockopt(child_fd(c, "client"), SOL_SOCKET, SO_ACCEPTCONN, &listens,
+                     &(socklen_t){sizeof listens});
+    if (!listens && !c->can_serve)
+        c->can_serve =
+            channel_send(c->channel, &(struct channel_msg){.kind = CONTROL_CAN_SERVE}) == 0;
+    return listens;
 }
 
 void child_ready(struct child *c)

@@ -63,7 +63,7 @@ struct child {
     void *arg;
     struct loop_watch channel_watch, signal_watch;
     int signal_fd;
-    bool draining;
+    bool draining, can_serve;
     uint64_t reload_token;
     bool reload_deferred;
 };
@@ -91,6 +91,9 @@ void child_attach(struct child *c, struct loop *loop, const struct child_ops *op
 
 /* Say READY. Without a channel this does nothing. */
 void child_ready(struct child *c);
+
+/* Do this worker's client ports listen? If not, say CAN_SERVE once, so that the supervisor opens them. */
+bool child_await_ports(struct child *c);
 
 /* Say HANDED_OVER. If that is lost, the supervisor goes on after a timeout. */
 void child_handed_over(struct child *c);

@@ -21,13 +21,33 @@
 #define BIND_ATTEMPTS 50        /* 10 ms apart */
 #define GOSSIP_QUEUE  (1 << 20) /* bytes of datagrams that may wait while gossipd is replaced */
 
-/* A bound socket, listening if it is a stream. `address` is one of `list`. */
-static int open_inet(const struct conf_hosts *list, const char *address, int type, uint32_t port,
-                     int *out, char *error, size_t error_size)
+enum port_kind { PORT_UDP, PORT_TCP, PORT_CLIENTS /* TCP that does not listen yet */ };
+
+static int set_reuse(int fd, int on)
+{
+    return setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+}
+
+/* Sockets with SO_REUSEADDR may share a port until one listens. So the option is on only to pass an earlier run's connections. */
+static bool bind_alone(int fd, const struct sockaddr *a, socklen_t len)
+{
+    return bind(fd, a, len) == 0 ||
+           (set_reuse(fd, 1) == 0 && bind(fd, a, len) == 0 && set_reuse(fd, 0) == 0);
+}
+
+/* Accepted sockets inherit SO_REUSEADDR. */
+static bool start_listening(int fd)
+{
+    return fd < 0 || (set_reuse(fd, 1) == 0 && listen(fd, BACKLOG) == 0);
+}
+
+/* A bound socket. `address` is one of `list`. */
+static int open_inet(const struct conf_hosts *list, const char *address, enum port_kind kind,
+                     uint32_t port, int *out, char *error, size_t error_size)
 {
     struct sockaddr_storage a;
     socklen_t len = sockaddr_make(address, (uint16_t)port, &a);
-    const int on = 1, queue = GOSSIP_QUEUE;
+    const int on = 1, queue = GOSSIP_QUEUE, type = kind == PORT_UDP ? SOCK_DGRAM : SOCK_STREAM;
     int fd = socket(a.ss_family, type | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 
     /* Alone, "::" also takes IPv4 where the system allows. In a list it would collide with IPv4 entries. */
@@ -35,14 +55,15 @@ static int open_inet(const struct conf_hosts *list, const char *address, int typ
         setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
     if (fd >= 0 && type == SOCK_STREAM) {
         /* Accepted sockets inherit these. */
-        setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
         setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
         setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
     } else if (fd >= 0) {
         setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &queue, sizeof queue);
     }
-    if (fd < 0 || bind(fd, (struct sockaddr *)&a, len) != 0 ||
-        (type == SOCK_STREAM && listen(fd, BACKLOG) != 0)) {
+    const struct sockaddr *at = (const struct sockaddr *)&a;
+
+    if (fd < 0 || (kind == PORT_UDP ? bind(fd, at, len) != 0 : !bind_alone(fd, at, len)) ||
+        (kind == PORT_TCP && !start_listening(fd))) {
         int saved = errno;
         bool v6 = strchr(address, ':') != NULL;
 
@@ -119,8 +140,7 @@ static int open_local(struct listeners *l, const struct conf *c, char *error, si
         mode_t before = umask(~c->node.unixsocketperm & 0777);
 
         l->local = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-        if (l->local < 0 || bind(l->local, (struct sockaddr *)&a, sizeof a) != 0 ||
-            listen(l->local, BACKLOG) != 0)
+        if (l->local < 0 || bind(l->local, (struct sockaddr *)&a, sizeof a) != 0)
             why = strerror(errno);
         umask(before);
     }
@@ -136,15 +156,15 @@ static int open_client_ports(struct listeners *l, const struct conf *c, uint32_t
                              size_t error_size)
 {
     const char *address = c->listen.at[at];
-    int rc =
-        open_inet(&c->listen, address, SOCK_STREAM, c->node.port, &l->front[at], error, error_size);
+    int rc = open_inet(&c->listen, address, PORT_CLIENTS, c->node.port, &l->front[at], error,
+                       error_size);
 
     if (rc == 0 && c->node.sentinel_port != 0)
-        rc = open_inet(&c->listen, address, SOCK_STREAM, c->node.sentinel_port, &l->sentinel[at],
+        rc = open_inet(&c->listen, address, PORT_CLIENTS, c->node.sentinel_port, &l->sentinel[at],
                        error, error_size);
     for (uint32_t i = 0; rc == 0 && i < l->workers; i++)
-        rc = open_inet(&c->listen, address, SOCK_STREAM, c->node.worker_port + i, &l->client[i][at],
-                       error, error_size);
+        rc = open_inet(&c->listen, address, PORT_CLIENTS, c->node.worker_port + i,
+                       &l->client[i][at], error, error_size);
     return rc;
 }
 
@@ -161,7 +181,7 @@ static int open_replica_port(struct listeners *l, const struct conf *c, char *er
     int rc = 0;
 
     for (uint32_t at = 0; rc == 0 && c->node.replica_port != 0 && at < l->addresses; at++)
-        rc = open_inet(&c->listen, c->listen.at[at], SOCK_STREAM, c->node.replica_port,
+        rc = open_inet(&c->listen, c->listen.at[at], PORT_CLIENTS, c->node.replica_port,
                        &l->replica[at], error, error_size);
     if (rc == 0 || !conf_replica_port_is_optional(c))
         return rc;
@@ -180,13 +200,14 @@ static int open_ports(struct listeners *l, const struct conf *c, char *error, si
     l->addresses = c->node.port != 0 ? c->listen.count : 0;
     l->http_addresses = c->http_listen.count;
     l->local_path[0] = 0;
+    l->admits_clients = false;
     if (c->node.unixsocket[0] != 0 && (rc = open_local(NULL, c, error, error_size)) != 0)
         goto out;
     for (uint32_t at = 0; at < l->addresses; at++)
         if ((rc = open_client_ports(l, c, at, error, error_size)) != 0)
             goto out;
     for (uint32_t i = 0; i < l->workers; i++) {
-        if ((rc = open_inet(&c->listen, c->cluster_address, SOCK_STREAM, c->node.peer_port + i,
+        if ((rc = open_inet(&c->listen, c->cluster_address, PORT_TCP, c->node.peer_port + i,
                             &l->peer[i], error, error_size)) != 0)
             goto out;
         l->wake[i] = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
@@ -196,17 +217,17 @@ static int open_ports(struct listeners *l, const struct conf *c, char *error, si
             goto out;
         }
     }
-    if ((rc = open_inet(&c->listen, c->cluster_address, SOCK_DGRAM, c->node.gossip_port,
+    if ((rc = open_inet(&c->listen, c->cluster_address, PORT_UDP, c->node.gossip_port,
                         &l->gossip_udp, error, error_size)) != 0)
         goto out;
-    if ((rc = open_inet(&c->listen, c->cluster_address, SOCK_STREAM, c->node.gossip_port,
+    if ((rc = open_inet(&c->listen, c->cluster_address, PORT_TCP, c->node.gossip_port,
                         &l->gossip_tcp, error, error_size)) != 0)
         goto out;
-    if ((rc = open_inet(&c->listen, c->cluster_address, SOCK_STREAM, c->node.repair_port,
-                        &l->repair, error, error_size)) != 0)
+    if ((rc = open_inet(&c->listen, c->cluster_address, PORT_TCP, c->node.repair_port, &l->repair,
+                        error, error_size)) != 0)
         goto out;
     for (uint32_t at = 0; at < l->http_addresses; at++)
-        if ((rc = open_inet(&c->http_listen, c->http_listen.at[at], SOCK_STREAM, c->node.http_port,
+        if ((rc = open_inet(&c->http_listen, c->http_listen.at[at], PORT_TCP, c->node.http_port,
                             &l->http[at], error, error_size)) != 0)
             goto out;
     rc = open_replica_port(l, c, error, error_size);
@@ -257,6 +278,22 @@ int listeners_open_unix(struct listeners *l, const struct conf *c, char *error, 
     if (rc == 0)
         rc = open_unix(c, SOCK_STREAM, "admin.sock", &l->admin, error, error_size);
     return rc == 0 && c->node.unixsocket[0] != 0 ? open_local(l, c, error, error_size) : rc;
+}
+
+int listeners_admit_clients(struct listeners *l, char *error, size_t error_size)
+{
+    bool ok = start_listening(l->local);
+
+    for (uint32_t at = l->addresses; ok && at-- > 0;) {
+        ok = start_listening(l->front[at]) && start_listening(l->sentinel[at]) &&
+             start_listening(l->replica[at]);
+        for (uint32_t i = 0; ok && i < l->workers; i++)
+            ok = start_listening(l->client[i][at]);
+    }
+    l->admits_clients = ok;
+    if (!ok)
+        snprintf(error, error_size, "cannot listen for clients: %s", strerror(errno));
+    return ok ? 0 : -ERR_IO;
 }
 
 void listeners_refuse_clients(struct listeners *l)

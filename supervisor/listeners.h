@@ -21,6 +21,7 @@ struct listeners {
     int notify;           /* Unix datagram socket gossip.sock in the runtime directory */
     int admin; /* Unix stream socket admin.sock there, for workers with administrators' commands */
     uint32_t workers, addresses, http_addresses;
+    bool admits_clients;
     char local_path[CONF_SOCKET_PATH]; /* removed at the end; empty if we did not create it */
 };
 
@@ -29,6 +30,8 @@ struct listeners {
 int listeners_open(struct listeners *l, struct conf *c, char *error, size_t error_size);
 /* Then bind the Unix sockets, once the directories are locked. */
 int listeners_open_unix(struct listeners *l, const struct conf *c, char *error, size_t error_size);
+/* The clients' sockets are only bound, and refuse connections, until this call. 0, or -ERR_IO with a reason. */
+int listeners_admit_clients(struct listeners *l, char *error, size_t error_size);
 /* From now on clients are refused, in every process that has the sockets: of a node that stops they would be taken by
  * the kernel, and served by nobody. */
 void listeners_refuse_clients(struct listeners *l);

@@ -12,6 +12,8 @@
 #include "conf/conf_sizing.h"
 #include "ipc/tls.h"
 #include "store/format.h"
+#include "store/fs/file.h"
+#include "store/fs/ring_file.h"
 #include "supervisor/addresses.h"
 #include "supervisor/auto_workers.h"
 #include "supervisor/certificates.h"
@@ -315,6 +317,16 @@ static bool trusts_data_group(const struct conf *c)
     return c->node.trust_group || (c->flags_only && c->line[CONF_node_trust_group] == 0);
 }
 
+/* Scripts and test fixtures connect to a new or flag-started single node at once, and have no other node to turn to. */
+static bool holds_clients(const struct conf *c)
+{
+    char path[FILE_PATH];
+
+    file_path(path, "%s/" RING_FILE, c->node.data_dir);
+    return c->node.port == 0 || ((node.config_file == NULL || !file_exists(path)) &&
+                                 standalone_peers(c) == STANDALONE_ALONE);
+}
+
 /* Everything that can fail before the first child, in order. */
 static int prepare(const struct moved_plan *plan, bool *recover, char *error, size_t size)
 {
@@ -355,6 +367,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
         (rc = node_id_write_workers(c->node.data_dir, c->node.workers, error, size)) != 0)
         return rc;
     if ((rc = listeners_open_unix(&node.listeners, c, error, size)) != 0 ||
+        (holds_clients(c) && (rc = listeners_admit_clients(&node.listeners, error, size)) != 0) ||
         (rc = certificates_install(c, &node.view, error)) != 0)
         return rc;
     if (node.listeners.replica[0] < 0)

@@ -36,6 +36,7 @@ struct process {
     uint32_t row;      /* in a row, without a decent life between them */
     bool attempted;    /* has been READY or has died since the node started */
     bool served;       /* has been READY since the node started */
+    bool can_serve;    /* a worker that waits for the client ports */
     bool hung;         /* killed by us for not answering */
     bool reloading;    /* has not answered the last RELOAD */
     char status[CHANNEL_TEXT];

@@ -153,6 +153,10 @@ static void on_channel(void *arg, uint32_t events)
         }
         if (msg.kind == CONTROL_READY)
             became_ready(p);
+        if (msg.kind == CONTROL_CAN_SERVE) {
+            p->can_serve = true;
+            stages_advance(n);
+        }
         if (msg.kind == CONTROL_PONG)
             p->asked_us = 0;
         if (msg.kind == CONTROL_STATUS)
@@ -265,7 +269,7 @@ void process_start(struct process *p)
     ASSERT(p->pid == 0 && p->channel == -1 && p->panic == -1);
     p->started_us = loop_now_us(n->loop);
     p->incarnation = n->next_incarnation++;
-    p->hung = false;
+    p->hung = p->can_serve = false;
     p->status[0] = 0;
     rc = channel_pair(channel);
     if (rc == 0 && pipe2(panic, O_CLOEXEC | O_NONBLOCK) != 0)

@@ -85,10 +85,31 @@ static void node_up(struct node *n)
     spawn_release_parent();
 }
 
+/* Open the client ports once every worker can serve, except those that have died. Returns whether they are open. */
+static bool admit_clients(struct node *n)
+{
+    bool any_serves = false;
+    char error[CONF_ERROR];
+
+    if (n->listeners.admits_clients)
+        return true;
+    for (const struct process *p = n->processes; p < n->processes + n->process_count; p++) {
+        if (p->role->per_worker && p->state == NODE_CHILD_READY && !p->can_serve)
+            return false;
+        any_serves |= p->state == NODE_CHILD_READY && p->can_serve;
+    }
+    if (any_serves && listeners_admit_clients(&n->listeners, error, sizeof error) != 0) {
+        log_error("%s", error);
+        n->exit_status = 1;
+        stages_stop(n);
+    }
+    return n->listeners.admits_clients;
+}
+
 void stages_advance(struct node *n)
 {
     while (n->phase == NODE_STARTING && !n->renews_replicas) {
-        bool workers_ready = false;
+        bool workers_ready = false, admits = n->stage == LAST_STAGE && admit_clients(n);
 
         for (uint32_t i = 0; i < n->process_count; i++) {
             struct process *p = &n->processes[i];
@@ -99,7 +120,7 @@ void stages_advance(struct node *n)
         }
         if (n->stage == LAST_STAGE) {
             /* Half a node is worth having, one without any worker is not. */
-            if (workers_ready)
+            if (workers_ready && admits)
                 node_up(n);
             return;
         }
