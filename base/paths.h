@@ -15,6 +15,10 @@
  * nothing. */
 int paths_runtime_default(char *out, size_t size);
 
+/* A node that cannot make its runtime directory takes this one, named by its user ID and a hash of its data_dir. */
+#define PATHS_RUNTIME_SPARE "/tmp/clockwise-%u-%s"
+#define PATHS_ANY_HASH      "????????????????"
+
 /* The data directory: $STATE_DIRECTORY (likewise), else $XDG_STATE_HOME/clockwise, else
  * $HOME/.local/state/clockwise, else /tmp/clockwise-UID-data. Results as above. */
 int paths_state_default(char *out, size_t size);

@@ -29,6 +29,7 @@
 #include "supervisor/rescue.h"
 #include "supervisor/rolled_back.h"
 #include "supervisor/runtime_space.h"
+#include "supervisor/runtime_watch.h"
 #include "supervisor/sd_notify.h"
 #include "supervisor/spawn.h"
 #include "supervisor/stages.h"
@@ -37,6 +38,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <getopt.h>
+#include <libgen.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -302,6 +304,7 @@ static void tick(void *arg)
         every_us = watchdog_us;
     bool stood_still = now_us - node.tick_us > 2 * every_us;
     node.tick_us = now_us;
+    (void)runtime_watch_check(&node);
     for (uint32_t i = 0; i < node.process_count; i++)
         process_check(&node.processes[i], stood_still);
     if (watchdog_us != 0 && now_us - node.notified_us + every_us > watchdog_us) {
@@ -327,6 +330,31 @@ static bool holds_clients(const struct conf *c)
                                  standalone_peers(c) == STANDALONE_ALONE);
 }
 
+static int lock_runtime_dir(const struct conf *c, uint64_t *run_ms, char *error, size_t size)
+{
+    return node_id_make_dir(c->node.runtime_dir, c->node.trust_group, error, size)
+               ?: node_id_lock(c->node.runtime_dir, "runtime", &node.runtime_lock, run_ms, error,
+                               size);
+}
+
+/* A logout also removes the parent of the directory, which only root can make again. */
+static int open_runtime_dir(struct conf *c, uint64_t *run_ms, char *error, size_t size)
+{
+    static char configured[CONF_RUNTIME_PATH];
+
+    if (!node.has_run)
+        memcpy(configured, c->node.runtime_dir, sizeof configured);
+    memcpy(c->node.runtime_dir, configured, sizeof configured);
+    runtime_space_choose(c);
+    int rc = lock_runtime_dir(c, run_ms, error, size);
+
+    if (rc == 0 || !node.has_run)
+        return rc;
+    runtime_space_spare(c, c->node.runtime_dir);
+    log_warn("%s; using %s instead", error, c->node.runtime_dir);
+    return lock_runtime_dir(c, run_ms, error, size);
+}
+
 /* Everything that can fail before the first child, in order. */
 static int prepare(const struct moved_plan *plan, bool *recover, char *error, size_t size)
 {
@@ -346,11 +374,8 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
         (rc = node_id_make_dir(c->node.data_dir, trusts_data_group(c), error, size)) != 0)
         return rc;
     moved_copy_up(c->node.data_dir);
-    runtime_space_choose(c);
-    if ((rc = node_id_make_dir(c->node.runtime_dir, c->node.trust_group, error, size)) != 0 ||
-        (rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, &run_ms, error, size)) != 0 ||
-        (rc = node_id_lock(c->node.runtime_dir, "runtime", &node.runtime_lock, &run_ms, error,
-                           size)) != 0 ||
+    if ((rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, &run_ms, error, size)) != 0 ||
+        (rc = open_runtime_dir(c, &run_ms, error, size)) != 0 ||
         (rc = runtime_space_prepare(c, error, size)) != 0 ||
         (resets && (rc = standalone_reset_left(c->node.data_dir, error, size)) != 0) ||
         (rc = standalone_check_catalog(c, error, size)) != 0 ||
@@ -543,6 +568,45 @@ static int clean_up(int status)
     return status;
 }
 
+/* Start the processes, and return when they have stopped. */
+static void run(const struct moved_plan *plan, bool recover)
+{
+    runtime_watch_open(&node);
+    node.tick_us = node.notified_us = loop_now_us(node.loop);
+    loop_arm(node.loop, &node.tick, node.tick_us, tick, NULL);
+    stages_start(&node, recover);
+    loop_run(node.loop);
+    moved_stop(node.conf.node.data_dir, plan);
+}
+
+/* The configuration stays as it was loaded: the files may have been edited, and the passwords are gone from the command line. */
+static void run_again(void)
+{
+    char error[CONF_ERROR], *socket_path = node.conf.node.unixsocket;
+    const struct moved_plan plan = {0};
+    bool recover = false;
+
+    stages_reset(&node);
+    segment_close(&node.seg.segment);
+    listeners_close(&node.listeners);
+    close(node.runtime_lock);
+    close(node.data_lock);
+    moved = reset_if_left = false;
+    node.started_ms = clock_wall_ms();
+    if (socket_path[0] != 0 && node.conf.node.port != 0 &&
+        access(dirname(strdupa(socket_path)), F_OK) != 0) {
+        log_warn("the folder of %s is gone: clients can use only the port", socket_path);
+        socket_path[0] = 0;
+    }
+    if (prepare(&plan, &recover, error, sizeof error) != 0) {
+        log_error("%s", error);
+        unlink(flags.pidfile);
+        exit(1);
+    }
+    log_places(&node.conf);
+    run(&plan, recover);
+}
+
 int main(int argc, char **argv)
 {
     char error[CONF_ERROR];
@@ -604,11 +668,9 @@ int main(int argc, char **argv)
     if (flags.logfile[0] != 0 && spawn_redirect_output(flags.logfile) != 0)
         return clean_up(1);
     reload_open(&node, adopt_config);
-    node.tick_us = node.notified_us = loop_now_us(node.loop);
-    tick(NULL);
-    stages_start(&node, recover);
-    loop_run(node.loop);
-    moved_stop(node.conf.node.data_dir, &plan);
+    run(&plan, recover);
+    while (node.starts_again)
+        run_again();
     report_now(&node);
     return clean_up(node.exit_status);
 }

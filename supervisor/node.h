@@ -60,6 +60,8 @@ struct node {
     enum node_phase phase;
     unsigned stage; /* roles up to this stage have been started */
     int exit_status;
+    bool starts_again;    /* once this stop has ended: see stages_restart() */
+    bool has_run;         /* this start follows such a stop */
     bool renews_replicas; /* see old_disk.h */
     uint32_t process_count;
     struct process processes[NODE_SEG_CHILDREN];

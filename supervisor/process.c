@@ -13,6 +13,7 @@
 #include "supervisor/obituary.h"
 #include "supervisor/old_disk.h"
 #include "supervisor/report.h"
+#include "supervisor/runtime_watch.h"
 #include "supervisor/sd_notify.h"
 #include "supervisor/spawn.h"
 #include "supervisor/stages.h"
@@ -37,6 +38,7 @@ void process_init(struct process *p, struct node *n, const struct role *role, ui
     p->node = n;
     p->role = role;
     p->index = index;
+    p->served = n->has_run;
     p->channel = p->panic = -1;
     p->since_ms = clock_wall_ms();
     if (role->per_worker)
@@ -113,7 +115,8 @@ static void became_ready(struct process *p)
     log_info("%s (pid %d) is ready after %.3f s", p->name, (int)p->pid,
              (double)(loop_now_us(n->loop) - p->started_us) / 1e6);
     set_state(p, NODE_CHILD_READY);
-    stages_process_ready(p);
+    if (!runtime_watch_check(n))
+        stages_process_ready(p);
 }
 
 /* A process that says how its initialisation goes is alive: patience starts anew, ours and systemd's. */
@@ -384,6 +387,7 @@ void process_died(struct process *p, int wait_status)
     reload_process_died(p);
     if (p->role->per_worker)
         stages_worker_died(p);
+    (void)runtime_watch_check(n); /* its successor needs the files */
     if (n->phase == NODE_STOPPING || p->role->once) {
         set_state(p, NODE_CHILD_STOPPED);
         stages_process_ended(p, wait_status == 0);

@@ -8,6 +8,7 @@
 #include "supervisor/node.h"
 #include "supervisor/reload_socket.h"
 #include "supervisor/report.h"
+#include "supervisor/runtime_watch.h"
 #include "supervisor/sd_notify.h"
 
 #include <errno.h>
@@ -72,6 +73,9 @@ void reload_begin(struct node *n)
     struct reload *r = &n->reload;
     char error[CONF_ERROR];
 
+    r->is_deferred = runtime_watch_check(n);
+    if (r->is_deferred)
+        return;
     if (n->phase == NODE_RUNNING)
         sd_notify_send("RELOADING=1\nMONOTONIC_USEC=%" PRIu64, clock_mono_us());
     r->number++;
@@ -118,7 +122,7 @@ static void on_caller(void *arg, uint32_t events)
         return;
     if (!reload_socket_may_request(fd)) {
         reload_socket_answer(fd, "permission denied: run this as root or as the node's user");
-    } else if (n->phase == NODE_STOPPING) {
+    } else if (n->phase == NODE_STOPPING && !n->starts_again) {
         reload_socket_answer(fd, "the node is shutting down");
     } else if (r->caller_count == RELOAD_CALLERS) {
         reload_socket_answer(fd, "too many reloads are waiting: try again");

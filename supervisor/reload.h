@@ -22,9 +22,10 @@ typedef int reload_adopt_fn(char error[CONF_ERROR]);
 
 struct reload {
     reload_adopt_fn *adopt;
-    uint64_t number; /* of the newest reload; the token of its messages */
-    bool running;    /* it waits for answers */
-    bool failed;     /* the newest reload has, so far */
+    uint64_t number;  /* of the newest reload; the token of its messages */
+    bool running;     /* it waits for answers */
+    bool failed;      /* the newest reload has, so far */
+    bool is_deferred; /* it begins when the node has restarted its processes */
     int changes;
     char error[NODE_SEG_ERROR]; /* empty once a reload has succeeded */
     struct loop_watch listener;

@@ -84,12 +84,10 @@ static void examine(struct search *s, const char *dir)
     snprintf(s->dir, sizeof s->dir, "%s", dir);
 }
 
-static void examine_instances(struct search *s, const char *parent)
+static void examine_all(struct search *s, const char *pattern)
 {
-    char pattern[PATH_MAX];
     glob_t found = {0};
 
-    snprintf(pattern, sizeof pattern, "%s/*", parent);
     (void)glob(pattern, GLOB_ONLYDIR, NULL, &found);
     for (size_t i = 0; i < found.gl_pathc; i++)
         examine(s, found.gl_pathv[i]);
@@ -100,7 +98,7 @@ static void examine_instances(struct search *s, const char *parent)
 static void search_host(struct search *s, char conf_error[CONF_ERROR])
 {
     static struct conf conf;
-    char dir[PATHS_MAX];
+    char dir[PATHS_MAX], pattern[PATH_MAX];
 
     /* The checks may fail, because this process lacks the node's secrets. The keys are parsed before them. */
     (void)conf_load_user(&conf, s->config_file, s->flags, NULL, conf_error);
@@ -111,15 +109,22 @@ static void search_host(struct search *s, char conf_error[CONF_ERROR])
         runtime_space_choose(&conf);
         s->config_file = NULL;
         examine(s, conf.node.runtime_dir);
+        runtime_space_spare(&conf, dir);
+        if (s->matches == 0)
+            examine(s, dir);
         return;
     }
     if (paths_runtime_default(dir, sizeof dir) == 0) {
         examine(s, dir);
+        snprintf(pattern, sizeof pattern, "%s/*", dir);
         if (s->matches == 0)
-            examine_instances(s, dir);
+            examine_all(s, pattern);
     }
     if (s->matches == 0 && getenv("RUNTIME_DIRECTORY") == NULL)
-        examine_instances(s, SYSTEMD_RUNTIME);
+        examine_all(s, SYSTEMD_RUNTIME "/*");
+    snprintf(pattern, sizeof pattern, PATHS_RUNTIME_SPARE, (unsigned)getuid(), PATHS_ANY_HASH);
+    if (s->matches == 0 && getenv("RUNTIME_DIRECTORY") == NULL)
+        examine_all(s, pattern);
 }
 
 static bool find_node(struct search *s)

@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/paths.h"
 #include "shm/board.h"
 #include "shm/mailbox.h"
 #include "shm/repair_seg.h"
@@ -126,28 +127,45 @@ int runtime_space_prepare(const struct conf *c, char *error, size_t error_size)
     return runtime_space_check(c, (uint64_t)fs.f_bavail * fs.f_frsize + reused, error, error_size);
 }
 
+enum { HASH_TEXT = sizeof PATHS_ANY_HASH };
+
+static const char *hash_data_dir(const struct conf *c, char out[HASH_TEXT])
+{
+    char data[PATH_MAX];
+    const char *path = realpath(c->node.data_dir, data) != NULL ? data : c->node.data_dir;
+
+    snprintf(out, HASH_TEXT, "%016" PRIx64, hash64(path, strlen(path)));
+    return out;
+}
+
+void runtime_space_spare(const struct conf *c, char out[CONF_RUNTIME_PATH])
+{
+    snprintf(out, CONF_RUNTIME_PATH, PATHS_RUNTIME_SPARE, (unsigned)getuid(),
+             hash_data_dir(c, (char[HASH_TEXT]){0}));
+}
+
 void runtime_space_choose(struct conf *c)
 {
-    char data[PATH_MAX], why[CONF_ERROR], *dir = c->node.runtime_dir;
+    char hash[HASH_TEXT], why[CONF_ERROR], *dir = c->node.runtime_dir;
     size_t len = strlen(dir);
 
     if (!c->flags_only || c->line[CONF_node_runtime_dir] != 0)
         return;
-    const char *path = realpath(c->node.data_dir, data) != NULL ? data : c->node.data_dir;
-    uint64_t hash = hash64(path, strlen(path));
-
     /* The tools look below the default directory. After su, it may be another user's. */
     if (node_id_make_dir(dir, c->node.trust_group, why, sizeof why) != 0 ||
-        len + (size_t)snprintf(dir + len, CONF_RUNTIME_PATH - len, "/%016" PRIx64, hash) >=
+        len + (size_t)snprintf(dir + len, CONF_RUNTIME_PATH - len, "/%s", hash_data_dir(c, hash)) >=
             CONF_RUNTIME_PATH)
-        snprintf(dir, CONF_RUNTIME_PATH, "/tmp/clockwise-%u-%016" PRIx64, (unsigned)getuid(), hash);
+        runtime_space_spare(c, dir);
 }
 
 void runtime_space_remove(const struct conf *c)
 {
     struct file_list list = {0};
+    char spare[CONF_RUNTIME_PATH];
 
-    if (!c->flags_only || c->line[CONF_node_runtime_dir] != 0)
+    runtime_space_spare(c, spare);
+    if ((!c->flags_only || c->line[CONF_node_runtime_dir] != 0) &&
+        strcmp(c->node.runtime_dir, spare) != 0)
         return;
     file_path(list.folder, "%s", c->node.runtime_dir);
     while (file_list_next(&list))

@@ -24,7 +24,10 @@ int runtime_space_prepare(const struct conf *c, char *error, size_t error_size);
 /* Give a node without a configuration file its own runtime_dir, which follows from its existing data_dir. */
 void runtime_space_choose(struct conf *c);
 
-/* Remove that directory after a stop, unless it records a failed sync. */
+/* The directory in /tmp for a node that cannot make its own, as after a logout. */
+void runtime_space_spare(const struct conf *c, char out[CONF_RUNTIME_PATH]);
+
+/* Remove either directory after a stop, unless it records a failed sync. */
 void runtime_space_remove(const struct conf *c);
 
 #endif

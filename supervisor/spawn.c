@@ -93,6 +93,7 @@ void spawn_release_parent(void)
 {
     if (parent_pipe[1] >= 0 && write(parent_pipe[1], "", 1) == 1)
         close(parent_pipe[1]);
+    parent_pipe[1] = -1;
 }
 
 int spawn_redirect_output(const char *path)

@@ -83,6 +83,8 @@ static void node_up(struct node *n)
     log_notice("node %s is up on %s:%u: %s", n->conf.node.name, n->conf.listen.at[0],
                n->conf.node.port, n->status);
     spawn_release_parent();
+    if (n->reload.is_deferred)
+        reload_begin(n);
 }
 
 /* Open the client ports once every worker can serve, except those that have died. Returns whether they are open. */
@@ -211,23 +213,50 @@ void stages_handed_over(struct node *n)
         close_front(n);
 }
 
-void stages_stop(struct node *n)
+static void drain_all(struct node *n)
 {
-    if (n->phase == NODE_STOPPING) {
-        n->stop_step = 1;
-        insist(n);
-        return;
-    }
-    n->phase = NODE_STOPPING;
-    /* drain_timeout may be longer than the unit's TimeoutStopSec. systemd never shortens its timeout. */
     uint64_t drain_us = (uint64_t)n->conf.node.drain_timeout_ms * 1000u;
-    sd_notify_send("STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC=%" PRIu64,
-                   drain_us + INSIST_US + INSIST_US + EXIT_US);
-    log_notice("stopping");
+
+    n->phase = NODE_STOPPING;
     for (uint32_t i = 0; i < n->process_count; i++)
         process_drain(&n->processes[i]);
     listeners_refuse_clients(&n->listeners);
     loop_arm(n->loop, &n->front_timer, loop_now_us(n->loop) + HAND_OVER_US, close_front, n);
     loop_arm(n->loop, &n->stop_timer, loop_now_us(n->loop) + drain_us + INSIST_US, insist, n);
     stop_if_empty(n);
+}
+
+void stages_stop(struct node *n)
+{
+    if (n->phase == NODE_STOPPING && !n->starts_again) {
+        n->stop_step = 1;
+        insist(n);
+        return;
+    }
+    /* drain_timeout may be longer than the unit's TimeoutStopSec. systemd never shortens its timeout. */
+    sd_notify_send("STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC=%" PRIu64,
+                   (uint64_t)n->conf.node.drain_timeout_ms * 1000u + INSIST_US + INSIST_US +
+                       EXIT_US);
+    log_notice("stopping");
+    n->starts_again = false;
+    if (n->phase != NODE_STOPPING)
+        drain_all(n);
+}
+
+void stages_restart(struct node *n)
+{
+    ASSERT(n->phase != NODE_STOPPING);
+    n->starts_again = true;
+    drain_all(n);
+}
+
+void stages_reset(struct node *n)
+{
+    ASSERT(n->phase == NODE_STOPPING && n->starts_again);
+    loop_disarm(n->loop, &n->stop_timer);
+    loop_disarm(n->loop, &n->front_timer);
+    n->phase = NODE_STARTING;
+    n->process_count = n->handed_over = n->stop_step = 0;
+    n->starts_again = n->renews_replicas = false;
+    n->has_run = true;
 }

@@ -24,6 +24,10 @@ void stages_advance(struct node *n);
 /* Drain all processes, then insist; the loop stops when the last is gone. Again: SIGKILL at once. */
 void stages_stop(struct node *n);
 
+/* The same, but the supervisor and systemd's unit go on: once the loop has stopped, call stages_reset() and start again. */
+void stages_restart(struct node *n);
+void stages_reset(struct node *n);
+
 /* A stopping worker has sent its Sentinel clients to another node. After the last one, the front port closes. */
 void stages_handed_over(struct node *n);
 

@@ -1,6 +1,8 @@
 /* Finds the runtime directory of the node on this host. Runs in tools. */
 #include "tools/lib_runtime.h"
 
+#include "base/paths.h"
+
 #include <errno.h>
 #include <glob.h>
 #include <stdio.h>
@@ -20,6 +22,11 @@ bool runtime_find_node(const char *program, char dir[SEGMENT_PATH_MAX])
     for (size_t i = 0; i < 2 && found.gl_pathc == 0; i++) {
         globfree(&found);
         snprintf(path, sizeof path, "%s/*/", parents[i]);
+        (void)glob(path, 0, NULL, &found);
+    }
+    if (found.gl_pathc == 0) {
+        globfree(&found);
+        snprintf(path, sizeof path, PATHS_RUNTIME_SPARE "/", (unsigned)getuid(), PATHS_ANY_HASH);
         (void)glob(path, 0, NULL, &found);
     }
     if (found.gl_pathc == 1) {

@@ -153,9 +153,13 @@ bool compaction_collect(struct compaction *c, const struct compaction_conf *conf
 
 /* The thread. */
 
+/* The supervisor locks the data directory itself. Only a group store that runs alone has no folder of vnodes. */
 static int lock_node(struct compaction_job *job, const char *data_dir)
 {
-    int fd = open(data_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    char path[FILE_PATH];
+
+    file_path(path, "%s/vnodes", data_dir);
+    int fd = open(file_exists(path) ? path : data_dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 
     if (fd < 0)
         return err_from_errno(errno);

@@ -3,7 +3,7 @@
  *   loop: compaction_due() ─► compaction_start() ─► thread: compaction_run() ─► loop: compaction_collect()
  *
  * Each round is one short job of the thread that writes the file, so flushes go on between them. The first
- * job takes a lock on the data directory, which makes a node compact one file at a time. The next ones convert
+ * job takes a lock on DATA_DIR/vnodes, which makes a node compact one file at a time. The next ones convert
  * old formats and merge the sorted runs, so the owner treats each job as a flush: it makes room in the map, and resets its reader afterwards. The next to last
  * switches files (store/lmdb/lmdb_copy.h). The last closes the old file, which frees its blocks. */
 #ifndef CLOCKWISE_STORE_COMPACT_COMPACTION_H

@@ -301,10 +301,13 @@ static void only_files_beyond_the_threshold_are_compacted_unasked(void **state)
 
 static void a_compaction_waits_for_that_of_another_worker(void **state)
 {
-    int other = open(dir, O_RDONLY | O_DIRECTORY);
+    char vnodes[FILE_PATH];
 
     (void)state;
     make_sparse_files();
+    file_path(vnodes, "%s/vnodes", dir);
+    int other = open(vnodes, O_RDONLY | O_DIRECTORY);
+
     assert_int_equal(flock(other, LOCK_EX), 0);
     store_compact(store);
     for (int i = 0; i < 200; i++)
