@@ -230,13 +230,29 @@ def free_port():
     return free_base(1) + 100
 
 
+starting = {}  # {front port: is that node still starting?}, for nodes that a test has started without waiting
+
+
+def connect_once_started(host, port, timeout):
+    """A member refuses connections until it can serve."""
+    deadline = time.monotonic() + (timeout or PATIENCE_S)
+    while True:
+        may_open = port in starting and starting[port]() and time.monotonic() < deadline
+        try:
+            return socket.create_connection((host, port), timeout=timeout)
+        except ConnectionRefusedError:
+            if not may_open:
+                raise
+            time.sleep(0.02)
+
+
 class Redis:
     """One connection. Strings come back as bytes, maps as dicts, errors are raised."""
 
     password = None  # if set, every new connection logs in as the default user
 
     def __init__(self, port, timeout=60, host="127.0.0.1"):
-        self.sock = socket.create_connection((host, port), timeout=timeout)
+        self.sock = connect_once_started(host, port, timeout)
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.file = self.sock.makefile("rb")
         if self.password:
@@ -350,9 +366,9 @@ class Cluster:
     def run(self, verb, *words):
         """scripts/cluster VERB WORDS. It returns when the workers of a new node serve. This also waits for the
         node's other processes, unless the node exits."""
-        starting = [] if {"--no-wait", "--no-start"} & set(words) else {
+        nodes = [] if "--no-start" in words else {
             "up": range(1, self.count + 1), "start": words[:1], "add": [self.added + 1]}.get(verb, [])
-        starts = {k: self.starts(k) for k in starting}
+        starts = {k: self.starts(k) for k in nodes}
         # -S halves the time that Python needs to start.
         command = [sys.executable, "-S", os.path.join(ROOT, "scripts", "cluster"), verb, "-d", self.dir,
                    *map(str, words)]
@@ -361,7 +377,12 @@ class Cluster:
             raise AssertionError(f"cluster {verb}: {done.stdout}{done.stderr}".rstrip())
         self.added += verb == "add"
         for k, before in starts.items():
-            eventually(f"node {k} is up", lambda: self.starts(k) > before or not alive(self.supervisor(k)))
+            def is_starting(k=k, before=before):
+                return self.starts(k) <= before and alive(self.supervisor(k))
+            if "--no-wait" in words:
+                starting[self.port(int(k))] = is_starting
+            else:
+                eventually(f"node {k} is up", lambda: not is_starting())
         return done.stdout
 
     def starts(self, k):
@@ -428,6 +449,8 @@ class Cluster:
         with contextlib.suppress(Exception):
             self.run("down")
         _clusters.remove(self)
+        for k in range(1, self.added + 1):
+            starting.pop(self.port(k), None)
         shutil.rmtree(self.dir, ignore_errors=True)
 
     def port(self, k):

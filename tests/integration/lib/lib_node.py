@@ -1,12 +1,13 @@
 """Single nodes whose configuration a test writes itself, for cases that scripts/cluster cannot set up."""
 import atexit
+import contextlib
 import os
 import shutil
 import signal
 import subprocess
 import tempfile
 
-from lib import BUILD, Error, Redis, eventually, free_base, ports_free
+from lib import BUILD, Error, Redis, eventually, free_base, ports_free, starting
 
 # A node serves before its links are up, so a request right after a start may have to wait for its quorum.
 FAST = ("partitions = 8\nsuspicion_timeout = 1s\nprobe_interval = 200ms\nprobe_timeout = 100ms\n"
@@ -46,6 +47,7 @@ class Node:
             self.process = subprocess.Popen(
                 [*wrapper, os.path.join(BUILD, "clockwised"), "-c", self.conf, *options],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env={**os.environ, **(env or {})})
+        starting[self.port] = lambda: self.process.poll() is None and " is up on " not in self.log()
         return self
 
     def start(self, seeds=(), node="", cluster="", env=None, options=()):
@@ -113,6 +115,8 @@ class Node:
 
     def cluster(self, *words):
         """What `clockwise cluster WORDS` prints."""
+        with contextlib.suppress(OSError):
+            Redis(self.port).close()  # waits for a starting node
         done = subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(self.port), "cluster", *words],
                               capture_output=True, text=True, timeout=60)
         return done.stdout + done.stderr
