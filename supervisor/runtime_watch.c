@@ -20,7 +20,7 @@
 static const char *const node_files[] = {
     "lock",       BOARD_NAME,    COMMIT_AREA_NAME, "effective.conf", "node.seg",
     "ring.seg",   "gossip.seg",  "status.seg",     "repair.seg",     "gossip.sock",
-    "admin.sock", TLS_COPY_CERT, TLS_COPY_KEY,     TLS_COPY_CA,      RING_USERS_FILE};
+    "admin.sock", TLS_COPY_CERT, TLS_COPY_KEY,     TLS_COPY_CA};
 static const char *const worker_files[][2] = {
     {"worker", "seg"}, {"mail", "seg"}, {"repair", "sock"}, {"groups", "sock"}};
 
@@ -35,6 +35,7 @@ static struct {
     bool has_logged;
 } seen;
 
+/* Open for their locks. */
 static int directories[2] = {-1, -1};
 
 static bool is_lost(const char *path, bool is_fixed, ino_t *inode)
