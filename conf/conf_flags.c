@@ -189,6 +189,10 @@ static int take_flag(struct conf_flags *f, const char *name, char **args, char e
 
     if (used < 0)
         return used;
+    int redis = conf_choice_find(CONF_FLAGS_REDIS_NAMES, name, strlen(name));
+
+    if (redis >= 0)
+        memcpy(f->redis[redis], v.text, v.len + 1);
     if (strcmp(name, "daemonize") == 0) {
         f->daemonize = conf_parse_bool(v.text) == 1;
         return conf_parse_bool(v.text) < 0 ? conf_refuse(error, "--%s takes yes or no", name)

@@ -6,6 +6,16 @@
 
 #include <getopt.h>
 
+/* The flags that tell which files Redis would load. */
+#define CONF_FLAGS_REDIS_NAMES "dbfilename|appendfilename|appenddirname|appendonly"
+enum {
+    CONF_FLAGS_DBFILENAME,
+    CONF_FLAGS_APPENDFILENAME,
+    CONF_FLAGS_APPENDDIRNAME,
+    CONF_FLAGS_APPENDONLY,
+    CONF_FLAGS_REDIS
+};
+
 /* All zero at first. It owns its strings for the life of the process, because each reload applies them again. */
 struct conf_flags {
     char *value[CONF_KEYS];           /* NULL: not given */
@@ -13,6 +23,7 @@ struct conf_flags {
     unsigned count;                   /* with those that have no effect */
     char random_secret[CONF_SECRET];
     char logfile[CONF_VALUE], pidfile[CONF_VALUE]; /* empty: none */
+    char redis[CONF_FLAGS_REDIS][CONF_VALUE];      /* empty: not given */
     bool daemonize;
 };
 

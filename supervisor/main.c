@@ -23,6 +23,7 @@
 #include "supervisor/node_id.h"
 #include "supervisor/peer_secret.h"
 #include "supervisor/process.h"
+#include "supervisor/redis_files.h"
 #include "supervisor/reload_socket.h"
 #include "supervisor/replica_port.h"
 #include "supervisor/report.h"
@@ -54,12 +55,13 @@ static struct node node;
 static struct conf_flags flags;
 static bool moved;         /* --moved */
 static bool reset_if_left; /* --reset-if-left */
+static bool ignore_redis;  /* --ignore-redis-files */
 
 static _Noreturn void usage(int status)
 {
     fprintf(status == 0 ? stdout : stderr,
             "Usage: clockwised [-c FILE] [-t | -T | --moved | --rolled-back] [--reset-if-left]\n"
-            "                  [--KEY VALUE]...\n"
+            "                  [--ignore-redis-files] [--KEY VALUE]...\n"
             "       clockwised --reload PID\n"
             "       clockwised --rescue [-c FILE] [--dir DIR]\n"
             "Run one node of a Clockwise cluster in the foreground.\n\n"
@@ -74,6 +76,9 @@ static _Noreturn void usage(int status)
             "      --rolled-back   record that the disk was restored from a block-level\n"
             "                      snapshot, and exit; run it before the node starts\n"
             "      --reset-if-left start as a new node if this one has left the ring\n"
+            "      --ignore-redis-files\n"
+            "                      start a new node although it finds RDB or append-only\n"
+            "                      files; then load them with clockwise import\n"
             "      --reload PID    make the node whose clockwised has this process ID reload,\n"
             "                      wait for the result, and fail if the reload fails\n"
             "      --rescue        print a password that has all rights at the running node\n"
@@ -103,6 +108,7 @@ static const struct option options[] = {{"config", required_argument, NULL, 'c'}
                                         {"moved", no_argument, NULL, 'M'},
                                         {"rolled-back", no_argument, NULL, 'R'},
                                         {"reset-if-left", no_argument, NULL, 'N'},
+                                        {"ignore-redis-files", no_argument, NULL, 'I'},
                                         {"reload", required_argument, NULL, 'L'},
                                         {"rescue", no_argument, NULL, 'S'},
                                         {NULL, 0, NULL, 0}};
@@ -133,6 +139,9 @@ static enum mode parse_arguments(int argc, char **argv)
             break;
         case 'N':
             reset_if_left = true;
+            break;
+        case 'I':
+            ignore_redis = true;
             break;
         case 'L':
             reload_pid = optarg;
@@ -624,6 +633,11 @@ int main(int argc, char **argv)
         status = fit_workers(mode);
     if (status == 0 && (mode == MODE_TEST || mode == MODE_PRINT))
         status = check_acl_file();
+    /* Without --dir, Redis loads the files of its working directory. */
+    if (status == 0 && (mode == MODE_RUN || mode == MODE_TEST))
+        status = redis_files_check(&node.conf, &flags,
+                                   node.config_file == NULL && !flags.value[CONF_node_data_dir],
+                                   ignore_redis);
     if (status != 0)
         return status;
     if (mode == MODE_PRINT)

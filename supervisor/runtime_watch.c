@@ -43,7 +43,7 @@ static bool is_lost(const char *path, bool is_fixed, ino_t *inode)
     struct stat st;
 
     if (stat(path, &st) != 0)
-        return errno == ENOENT && *inode != 0;
+        return (errno == ENOENT || errno == ENOTDIR) && *inode != 0;
     if (*inode == 0)
         *inode = st.st_ino;
     return is_fixed && *inode != st.st_ino;

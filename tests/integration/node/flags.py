@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from lib import BUILD, ROOT, Redis, case, equal, eventually, finish, free_base
+from lib import BUILD, ROOT, Redis, case, equal, eventually, finish, free_base, starting
 
 scratch = tempfile.TemporaryDirectory(prefix="cw-")
 HOME = Path(scratch.name).resolve()
@@ -45,6 +45,7 @@ def server(port, *words, **env):
     try:
         eventually("it listens", lambda: "gossip_port is" in log(port) or process.poll() is not None)
         equal(process.poll(), None, log(port))
+        starting[port] = lambda: process.poll() is None
         with Redis(port, 120) as client:
             yield process, client
     finally:
@@ -152,6 +153,66 @@ def a_new_node_overwrites_no_file_of_the_user():
         (folder / name).write_text("my notes\n")
         has(run("--port", PORT, "--dir", folder, status=1), f"would overwrite {folder}/{name}")
         equal({path.name: path.read_text() for path in folder.iterdir()}, {name: "my notes\n"})
+
+
+def write_files(folder, files):
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(content)
+
+
+@case
+def a_new_node_names_the_files_that_redis_would_load():
+    rdb, aof = b"REDIS0010\xff" + bytes(8), Redis.encode(("SELECT", 0))
+    both = {"dump.rdb": rdb, "appendonlydir/appendonly.aof.1.incr.aof": aof}
+    for i, (files, words, found) in enumerate((
+            ({"dump.rdb": rdb}, [], "dump.rdb"), ({"appendonly.aof": aof}, [], "appendonly.aof"),
+            ({"snapshot": rdb}, [], "snapshot"), ({"log/x.1.base.rdb": rdb}, [], "log"),
+            ({"dump.rdb": rdb, "mine": rdb}, ["--dbfilename", "mine"], "mine"),
+            (both, ["--appendonly", "yes"], "appendonlydir"), (both, ["--appendonly", "no"], "dump.rdb"),
+            ({"notes": b"text", "appendonly.aof": b"", "temp-1.rdb": rdb}, [], None))):
+        folder = HOME / f"redis{i}"
+        write_files(folder, files)
+        has(run("-t", "--dir", folder, *words, status=78 if found else 0),
+            f" import {folder}/{found} --db 1\n" if found else "ok")
+    write_files(HOME, {"here.rdb": rdb})
+    has(run("-t", "--dbfilename", "here.rdb", status=78), f" import {HOME}/here.rdb ")
+    run("-t", "--dbfilename", "here.rdb", "--dir", "elsewhere")
+    run("-t")
+    has(run("redis-server", "--protected-mode", "no", "-t", program=ENTRYPOINT, status=78,
+            RUNTIME_DIRECTORY=f"{HOME}/image", CLOCKWISE_ANNOUNCE="127.0.0.1", CLOCKWISE_REDIS_DIR=f"{HOME}/redis0"),
+        f" import {HOME}/redis0/dump.rdb --all-databases\n")
+
+
+@case
+def the_printed_command_imports_the_files_of_redis():
+    folder, commands = HOME / "old redis", (("SELECT", 0), ("RPUSH", "jobs", "a", "b"), ("SELECT", 1), ("SET", "k", 1))
+    write_files(folder, {"appendonly.aof": b"".join(map(Redis.encode, commands))})
+    words = ("--dir", folder, "--profile", "redis", "--appendonly", "yes")
+    command = re.search(r"clockwise -h .*", run("--port", PORT, *words, status=78))[0]
+    equal(os.listdir(folder), ["appendonly.aof"])
+    with server(PORT, *words, "--ignore-redis-files"):
+        run("-c", command, program="sh")
+    with server(PORT, *words) as (_, client):
+        equal(client.pipeline([("LLEN", "jobs"), ("SELECT", 1), ("GET", "k")]), [2, "OK", b"1"])
+
+
+@case
+def a_node_outlives_a_logout():
+    session = HOME / "session"
+    session.mkdir(0o700)
+    with server(PORT, "--dir", "logout", "--profile", "redis", XDG_RUNTIME_DIR=str(session)) as (process, client):
+        equal(client("SET", "key", "kept"), "OK")
+        eventually("it is up", lambda: " is up on " in log(PORT))
+        process.send_signal(signal.SIGSTOP)
+        shutil.rmtree(session)
+        session.touch()  # nobody can create the directory again
+        process.send_signal(signal.SIGCONT)
+        eventually("it is up again", lambda: log(PORT).count(" is up on ") == 2)
+        run("--reload", process.pid)
+        with Redis(PORT) as again:
+            equal(again("GET", "key"), b"kept")
+    assert not os.path.exists(re.findall(r"runtime_dir is (.*),", log(PORT))[-1])
 
 
 @case
