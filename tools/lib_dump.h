@@ -1,6 +1,6 @@
 /* What clockwise-shmdump knows after it has looked at a runtime directory. Everything is mapped
- * read-only or copied; nobody is disturbed. lib_dump.c loads, lib_dump_text.c and lib_dump_json.c
- * print. */
+ * read-only or copied; nobody is disturbed. lib_dump.c loads, and lib_dump_fields.c
+ * prints. */
 #ifndef CLOCKWISE_TOOLS_LIB_DUMP_H
 #define CLOCKWISE_TOOLS_LIB_DUMP_H
 
@@ -67,11 +67,7 @@ struct dump_wish {
 int dump_load(struct dump *d, const char *dir, const struct dump_wish *wish);
 void dump_close(struct dump *d);
 
-/* Print. */
-void dump_text(const struct dump *d, const struct dump_wish *wish, FILE *out);
-void dump_json(const struct dump *d, const struct dump_wish *wish, FILE *out);
-
-/* Shared by both ways of printing. */
+void dump_print(const struct dump *d, const struct dump_wish *wish, bool as_json, FILE *file);
 
 /* This node's replica of a group, and the worker that owns it. False if there is none. */
 bool dump_group(const struct dump *d, struct group_id group, uint32_t *worker,

@@ -84,10 +84,8 @@ static int show(const char *dir, const struct dump_wish *wish, bool json)
     }
     if (d->file_count == 0)
         fprintf(stderr, "clockwise-shmdump: %s: no segments in this directory\n", dir);
-    if (json)
-        dump_json(d, wish, stdout);
-    else if (d->file_count > 0)
-        dump_text(d, wish, stdout);
+    if (json || d->file_count > 0)
+        dump_print(d, wish, json, stdout);
     for (uint32_t i = 0; json && i < d->file_count; i++) {
         if (d->files[i].err < 0)
             fprintf(stderr, "clockwise-shmdump: %s: %s\n", d->files[i].name, d->files[i].why);

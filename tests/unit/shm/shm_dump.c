@@ -13,6 +13,7 @@
 #include "shm/worker_seg.h"
 
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <sys/stat.h>
 
 #define WORKERS 3
@@ -187,6 +188,7 @@ static int dump(const char *arguments)
 }
 
 #define says(part)     assert_non_null(strstr(output, part))
+#define says_like(pattern) assert_int_equal(fnmatch("*" pattern "*", output, 0), 0)
 #define says_not(part) assert_null(strstr(output, part))
 
 static void poke(const char *file, off_t at, uint8_t xor)
@@ -209,14 +211,14 @@ static void a_whole_node_is_shown(void **state)
     assert_int_equal(dump("--key user:1"), 0);
     says("worker-2.seg");
     says("alpha");
-    says("epoch 4");
+    says_like("epoch * 4\n");
     says("RING");
     says("PROCESSES");
     says("killed by signal 9");
     says("faulty");
     says("WORKERS");
     says("MAILBOXES");
-    says("0 -> 1");
+    says_like("MAILBOXES\n  from  to*\n     0   1 ");
     says("put");
     says("6,000,000"); /* commands of all workers */
     says("353.2 MiB"); /* client_bytes_in of all workers */
@@ -371,7 +373,7 @@ static void without_arguments_it_finds_a_node_that_systemd_runs(void **state)
     (void)state;
     assert_int_equal(dump_with_instance("first"), 0);
     says("user/clockwise/first\n");
-    says("epoch 4");
+    says_like("epoch * 4\n");
     assert_int_equal(dump_with_instance("second"), 64);
     says("several nodes");
     says("user/clockwise/second");
