@@ -256,7 +256,7 @@ static int set_prefix_key(struct loading *l, const char *key)
         if (lines[i] != 0)
             return fail(l, l->line, "%s was already set for \"%s\" in line %u", key, p->prefix,
                         lines[i]);
-        if (conf_amount_parse(conf_text_bare(l->value, false), CONF_NUMBER, i < 3 ? 1 : 0,
+        if (conf_amount_parse(conf_text_bare(l->value, false), AMOUNT_NUMBER, i < 3 ? 1 : 0,
                               LIMIT_REPLICAS, false, &number, reason) != 0)
             return bad_value(l, key, reason, false);
         *prefix_number(p, i) = (uint32_t)number;

@@ -69,7 +69,7 @@ static bool has_type(int key, const char *types)
 {
     const char *type = conf_key_at((unsigned)key)->type;
 
-    return conf_choice_find(types, type, strlen(type)) >= 0;
+    return amount_find_word(types, type, strlen(type)) >= 0;
 }
 
 static int store(struct conf_flags *f, int key, const char *name, const char *value,
@@ -183,7 +183,7 @@ static int take_flag(struct conf_flags *f, const char *name, char **args, char e
 {
     int key = find_key(name);
     bool is_secret = key >= 0 ? conf_key_is_secret((unsigned)key)
-                              : conf_choice_find("masterauth|primaryauth", name, strlen(name)) >= 0;
+                              : amount_find_word("masterauth|primaryauth", name, strlen(name)) >= 0;
     struct value v = {0};
     int used = read_value(name, is_secret, args, &v, error);
 

@@ -147,7 +147,7 @@ struct translation {
 static const struct rule *find_rule(const char *name)
 {
     for (size_t i = 0; i < sizeof rules / sizeof *rules; i++)
-        if (conf_choice_find(rules[i].names, name, strlen(name)) >= 0)
+        if (amount_find_word(rules[i].names, name, strlen(name)) >= 0)
             return &rules[i];
     return NULL;
 }
@@ -385,7 +385,7 @@ void conf_redis_offer_names(struct conf_nearest *nearest)
 static const struct syntax *find_syntax(const char *name)
 {
     for (size_t i = 0; i < sizeof syntaxes / sizeof *syntaxes; i++)
-        if (conf_choice_find(syntaxes[i].names, name, strlen(name)) >= 0)
+        if (amount_find_word(syntaxes[i].names, name, strlen(name)) >= 0)
             return &syntaxes[i];
     return NULL;
 }
@@ -410,7 +410,7 @@ int conf_redis_flag(const char *name, char value[CONF_VALUE], unsigned words,
                                CONF_security_protected_mode};
     static const char refused[] = "replicaof|slaveof|cluster-enabled|tls-port|sentinel|"
                                   "user|rename-command|include|loadmodule";
-    int found = conf_choice_find("dir|requirepass|protected-mode", name, strlen(name));
+    int found = amount_find_word("dir|requirepass|protected-mode", name, strlen(name));
     const struct rule *rule = find_rule(name);
     const struct syntax *syntax = find_syntax(name);
     const char *otherwise = rule->form == FSYNC ? "see --durability" : "it is not needed";
@@ -418,7 +418,7 @@ int conf_redis_flag(const char *name, char value[CONF_VALUE], unsigned words,
 
     if (found >= 0)
         return keys[found];
-    if (conf_choice_find(refused, name, strlen(name)) >= 0 &&
+    if (amount_find_word(refused, name, strlen(name)) >= 0 &&
         (syntax == NULL || !matches(syntax, value)))
         return conf_refuse(error, "--%s is not supported: %s", name, rule->remark);
     if (rule->form < FSYNC || (rule->form == FSYNC && strcasecmp(value, "always") == 0)) {

@@ -130,7 +130,7 @@ void *conf_field(struct conf *c, unsigned index, size_t *size)
 /* 0 for no, 1 for yes, or -ERR_NOTFOUND. */
 int conf_parse_bool(const char *text)
 {
-    int found = conf_choice_find("no|yes|false|true|off|on|0|1", text, strlen(text));
+    int found = amount_find_word("no|yes|false|true|off|on|0|1", text, strlen(text));
 
     return found < 0 ? found : found % 2;
 }
@@ -142,7 +142,7 @@ static int parse_choice(const char *text, const char *choices, uint8_t *out,
     const char *word = truth >= 0                         ? (truth == 1 ? "yes" : "no")
                        : strcasecmp(text, "warning") == 0 ? "warn"
                                                           : text;
-    int found = conf_choice_find(choices, word, strlen(word));
+    int found = amount_find_word(choices, word, strlen(word));
 
     if (found < 0)
         return conf_refuse(reason, "not one of %s: \"%.80s\"", choices, text);
@@ -189,9 +189,9 @@ static int parse_text(enum type type, const struct conf_key *k, const char *text
 static int parse_amount(const struct place *p, const struct conf_key *k, const char *text,
                         void *field, char reason[CONF_ERROR])
 {
-    enum conf_amount kind = p->type == SIZE       ? CONF_SIZE
-                            : p->type == DURATION ? CONF_DURATION
-                                                  : CONF_NUMBER;
+    enum amount_kind kind = p->type == SIZE       ? AMOUNT_SIZE
+                            : p->type == DURATION ? AMOUNT_DURATION
+                                                  : AMOUNT_NUMBER;
     int64_t value = 0;
 
     if ((p->type != AUTO || strcasecmp(text, "auto") != 0) &&
@@ -307,10 +307,10 @@ void conf_format(const struct conf *c, unsigned index, char out[CONF_VALUE])
             snprintf(out, CONF_VALUE, "%" PRIu32, *(const uint32_t *)field);
         break;
     case SIZE:
-        conf_amount_format((int64_t) * (const uint64_t *)field, CONF_SIZE, out);
+        amount_format((int64_t) * (const uint64_t *)field, AMOUNT_SIZE, out);
         break;
     case DURATION:
-        conf_amount_format(*(const uint32_t *)field, CONF_DURATION, out);
+        amount_format(*(const uint32_t *)field, AMOUNT_DURATION, out);
         break;
     case BOOL:
         snprintf(out, CONF_VALUE, "%s", *(const bool *)field ? "yes" : "no");

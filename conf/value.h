@@ -3,6 +3,7 @@
 #ifndef CLOCKWISE_CONF_VALUE_H
 #define CLOCKWISE_CONF_VALUE_H
 
+#include "base/amount.h"
 #include "conf/conf.h"
 
 #define CONF_MASK "********" /* what conf_print_masked() shows for a secret */
@@ -30,16 +31,9 @@ struct conf_nearest {
 };
 void conf_nearest_offer(struct conf_nearest *n, const char *names);
 
-/* The position of text in "a|b|c", in any letter case, or -ERR_NOTFOUND. */
-int conf_choice_find(const char *choices, const char *text, size_t len);
-
-/* A whole number, a size in bytes or a duration in milliseconds, from and to text. Parsing returns 0,
- * or -ERR_INVAL with a reason; or_auto: the reason mentions that "auto" is allowed too. */
-#define CONF_AMOUNT 32
-enum conf_amount { CONF_NUMBER, CONF_SIZE, CONF_DURATION };
-int conf_amount_parse(const char *text, enum conf_amount kind, int64_t min, int64_t max,
+/* Returns 0, or -ERR_INVAL with a reason; or_auto: the reason mentions that "auto" is allowed too. */
+int conf_amount_parse(const char *text, enum amount_kind kind, int64_t min, int64_t max,
                       bool or_auto, int64_t *out, char reason[CONF_ERROR]);
-void conf_amount_format(int64_t value, enum conf_amount kind, char out[CONF_AMOUNT]);
 
 /* The index of a key, or -ERR_NOTFOUND. */
 int conf_key_find(const char *section, const char *key);

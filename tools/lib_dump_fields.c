@@ -32,7 +32,10 @@ static void files(struct dump_out *o, const struct dump *d)
             char build[sizeof h->build + 1] = {0};
 
             memcpy(build, h->build, sizeof h->build);
-            dump_string(o, "writer", f->alive ? "running" : atomic_load(&h->ended) ? "ended" : "DEAD");
+            dump_string(o, "writer",
+                        f->alive                 ? "running"
+                        : atomic_load(&h->ended) ? "ended"
+                                                 : "DEAD");
             dump_string(o, ".kind", segment_kind_name(h->kind));
             dump_number(o, ".index", DUMP_ID, h->index);
             dump_number(o, "bytes", DUMP_BYTES, f->seg->length);
@@ -379,7 +382,7 @@ static void groups(struct dump_out *o, const struct dump *d)
         dump_string(o, "role", group_role_text(&s));
         dump_string(o, "condition", group_condition_text(&s));
         dump_string(o, "leader",
-                  node_id_is_zero(&s.leader) ? "" : dump_node_name(d, &s.leader, name));
+                    node_id_is_zero(&s.leader) ? "" : dump_node_name(d, &s.leader, name));
         dump_number(o, ".voter_id", DUMP_HEX, s.voter);
         dump_number(o, "era", DUMP_COUNT, s.era);
         dump_number(o, "term", DUMP_COUNT, s.term);

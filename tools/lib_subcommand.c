@@ -1,17 +1,12 @@
 /* Usage errors and option values of the subcommands of `clockwise`. */
 #include "tools/lib_subcommand.h"
 
+#include "base/amount.h"
 #include "base/text.h"
 
+#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <strings.h>
-
-struct unit {
-    const char *name;
-    double factor;
-};
 
 int subcommand_usage(const char *name, const char *format, ...)
 {
@@ -25,41 +20,45 @@ int subcommand_usage(const char *name, const char *format, ...)
     return STATUS_USAGE;
 }
 
-static bool parse_with_unit(const char *text, const struct unit *units, double max, uint64_t *out)
+bool subcommand_may_mean_months(const char *span)
 {
-    size_t len = strspn(text, "0123456789.");
-    char *end;
-    double number = strtod(text, &end);
-
-    if (len == 0 || end != text + len || number > max)
-        return false;
-    end += strspn(end, " ");
-    for (const struct unit *unit = units; unit->name != NULL; unit++) {
-        if (strcasecmp(end, unit->name) == 0 && number * unit->factor < 0x1p63) {
-            *out = (uint64_t)(number * unit->factor);
+    for (const char *m = span; (m = strchr(m, 'M')) != NULL; m++)
+        if (!isalpha((unsigned char)m[1]))
             return true;
-        }
-    }
     return false;
+}
+
+bool subcommand_parse_span(const char *text, uint64_t *out_ms)
+{
+    int64_t ms = 0;
+    bool valid = amount_parse(text, AMOUNT_DURATION, &ms) == NULL && ms <= INT64_MAX / 2000;
+
+    *out_ms = (uint64_t)ms;
+    return valid && !subcommand_may_mean_months(text);
 }
 
 bool subcommand_parse_duration(const char *text, uint64_t *out_us)
 {
-    static const struct unit units[] = {{"", 1e6},     {"ms", 1e3},   {"s", 1e6}, {"m", 60e6},
-                                        {"min", 60e6}, {"h", 3600e6}, {NULL, 0}};
+    char seconds[AMOUNT_TEXT];
+    uint64_t ms;
 
-    /* To systemd and rclone, M is a month. */
-    return strcmp(text + strspn(text, "0123456789. "), "M") != 0 &&
-           parse_with_unit(text, units, 1e9, out_us);
+    if (text[strspn(text, "0123456789.")] == '\0' &&
+        snprintf(seconds, sizeof seconds, "%ss", text) < AMOUNT_TEXT)
+        text = seconds;
+    if (!subcommand_parse_span(text, &ms))
+        return false;
+    *out_us = ms * 1000;
+    return true;
 }
 
 bool subcommand_parse_bytes(const char *text, uint64_t *out)
 {
-    static const struct unit units[] = {{"", 1},        {"b", 1},       {"k", 0x1p10},
-                                        {"kb", 0x1p10}, {"m", 0x1p20},  {"mb", 0x1p20},
-                                        {"g", 0x1p30},  {"gb", 0x1p30}, {NULL, 0}};
+    int64_t bytes;
 
-    return parse_with_unit(text, units, 0x1p63, out);
+    if (amount_parse(text, AMOUNT_SIZE, &bytes) != NULL)
+        return false;
+    *out = (uint64_t)bytes;
+    return true;
 }
 
 bool subcommand_parse_number(const char *text, uint64_t min, uint64_t max, uint64_t *out)

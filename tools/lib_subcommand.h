@@ -40,10 +40,12 @@ struct subcommand {
 int subcommand_usage(const char *name, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 
-/* Parses 90, 90s, 250ms, 1.5m or 2h, but not 1M. */
-bool subcommand_parse_duration(const char *text, uint64_t *out_us);
+/* Does it have the unit M? To systemd and rclone that is a month, so the tools refuse it. */
+bool subcommand_may_mean_months(const char *span);
 
-/* Parses a byte count: 4096, 64kb, 1.5mb or 2gb, in powers of 1024. The "b" is optional. */
+/* These parse amounts as the configuration does (base/amount.h). A span needs its unit, and a duration without one is in seconds. */
+bool subcommand_parse_span(const char *text, uint64_t *out_ms);
+bool subcommand_parse_duration(const char *text, uint64_t *out_us);
 bool subcommand_parse_bytes(const char *text, uint64_t *out);
 
 /* Parses a decimal number from min to max. */

@@ -210,10 +210,7 @@ static bool parse_interval(const char *text, uint64_t *ms)
 {
     uint64_t us;
 
-    if (subcommand_parse_duration(text, &us))
-        *ms = us / 1000;
-    else if (!point_time_parse_span(text, ms))
-        return false;
+    *ms = subcommand_parse_duration(text, &us) ? us / 1000 : 0;
     return *ms > 0 && *ms <= UINT32_MAX;
 }
 
@@ -224,7 +221,7 @@ static int option(int val, const char *argument)
     if (val == JOB_EVERY && !parse_interval(argument, &archiver.every_ms))
         return subcommand_usage(job.name, "--every needs a duration from 1ms to 49d, such as 10s");
     if (val == JOB_KEEP &&
-        (!point_time_parse_span(argument, &archiver.keep_ms) || archiver.keep_ms == 0))
+        (!subcommand_parse_span(argument, &archiver.keep_ms) || archiver.keep_ms == 0))
         return subcommand_usage(job.name,
                                 "--keep needs a duration above 0 with its unit, such as 36h or 7d");
     if (val == JOB_SINCE)

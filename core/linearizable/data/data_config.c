@@ -1,15 +1,15 @@
 /* Parses, formats and encodes the settings of a database. Pure. */
 #include "core/linearizable/data/data_config.h"
 
+#include "base/amount.h"
 #include "base/check.h"
-#include "base/number.h"
 #include "base/text.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_event.h"
 
 #define EVENTS_MAX 63 /* letters, as in the configuration file */
 
-_Static_assert(DATA_CONFIG_TEXT >= NUMBER_INT64_SIZE && DATA_CONFIG_TEXT >= DATA_EVENT_TEXT,
+_Static_assert(DATA_CONFIG_TEXT >= AMOUNT_TEXT && DATA_CONFIG_TEXT >= DATA_EVENT_TEXT,
                "every value fits");
 
 static const char *const names[DATA_CONFIG_KEYS] = {
@@ -47,60 +47,35 @@ enum data_config_key data_config_find(struct slice name)
     return (enum data_config_key)find_word(name, names, DATA_CONFIG_KEYS);
 }
 
-/* Digits and a unit. */
-static bool parse_amount(struct slice text, const char *const *units, const uint64_t *factors,
-                         size_t count, uint64_t *amount)
-{
-    size_t digits = 0;
-
-    while (digits < text.len && text.data[digits] >= '0' && text.data[digits] <= '9')
-        digits++;
-    if (!text_parse_u64(slice_of(text.data, digits), amount))
-        return false;
-    size_t unit = find_word(slice_of(text.data + digits, text.len - digits), units, count);
-
-    return unit < count && !__builtin_mul_overflow(*amount, factors[unit], amount) &&
-           *amount <= INT64_MAX;
-}
-
-/* In Redis, "k" is 1000 and "kb" is 1024. */
+/* As Redis reads it: "k" is 1000 and "kb" is 1024. */
 static bool parse_memory(struct slice text, uint64_t *bytes)
 {
     static const char *const units[] = {"", "b", "k", "kb", "m", "mb", "g", "gb"};
     static const uint64_t factors[] = {1, 1, 1000, 1 << 10, 1000000, 1 << 20, 1000000000, 1 << 30};
+    size_t digits = 0, count = sizeof units / sizeof *units;
 
-    return parse_amount(text, units, factors, sizeof units / sizeof *units, bytes);
+    while (digits < text.len && text.data[digits] >= '0' && text.data[digits] <= '9')
+        digits++;
+    if (!text_parse_u64(slice_of(text.data, digits), bytes))
+        return false;
+    size_t unit = find_word(slice_of(text.data + digits, text.len - digits), units, count);
+
+    return unit < count && !__builtin_mul_overflow(*bytes, factors[unit], bytes) &&
+           *bytes <= INT64_MAX;
 }
 
-static const char *const time_units[] = {"h", "m", "s", "ms"};
-static const uint64_t time_factors_ms[] = {3600000, 60000, 1000, 1};
-
-/* Only 0 needs no unit. */
 static bool parse_staleness(struct slice text, uint64_t *ms)
 {
-    *ms = 0;
-    return data_call_is(text, "0") || (parse_amount(text, time_units, time_factors_ms,
-                                                    sizeof time_units / sizeof *time_units, ms) &&
-                                       *ms <= DATA_STALENESS_MAX_MS);
-}
+    char plain[AMOUNT_TEXT] = "";
+    int64_t n = 0;
 
-static const char *format_amount(uint64_t amount, const char *unit, char text[DATA_CONFIG_TEXT])
-{
-    struct slice digits = number_format_int64((int64_t)amount, text);
+    if (text.len >= sizeof plain)
+        return false;
+    slice_copy(plain, text);
+    bool valid = strlen(plain) == text.len && amount_parse(plain, AMOUNT_DURATION, &n) == NULL;
 
-    ASSERT(digits.len + strlen(unit) < DATA_CONFIG_TEXT);
-    memmove(text, digits.data, digits.len);
-    memcpy(text + digits.len, unit, strlen(unit) + 1);
-    return text;
-}
-
-static const char *format_staleness(uint64_t ms, char text[DATA_CONFIG_TEXT])
-{
-    size_t unit = 0;
-
-    while (ms % time_factors_ms[unit] != 0)
-        unit++;
-    return format_amount(ms / time_factors_ms[unit], ms != 0 ? time_units[unit] : "", text);
+    *ms = (uint64_t)n;
+    return valid && *ms <= DATA_STALENESS_MAX_MS;
 }
 
 static bool parse_events(struct slice text, uint64_t *events)
@@ -154,8 +129,9 @@ const char *data_config_format(const struct data_config *config, enum data_confi
     if (key == DATA_CONFIG_EVENTS)
         return data_event_format((uint32_t)config->events, text);
     if (key == DATA_CONFIG_STALENESS)
-        return format_staleness(config->max_staleness_ms, text);
-    return format_amount(config->maxmemory, "", text);
+        return amount_format((int64_t)config->max_staleness_ms,
+                             config->max_staleness_ms != 0 ? AMOUNT_DURATION : AMOUNT_NUMBER, text);
+    return amount_format((int64_t)config->maxmemory, AMOUNT_NUMBER, text);
 }
 
 struct slice data_config_encode(const struct data_config *config, uint8_t out[DATA_CONFIG_BYTES])

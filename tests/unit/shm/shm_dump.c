@@ -187,9 +187,9 @@ static int dump(const char *arguments)
     return run(command);
 }
 
-#define says(part)     assert_non_null(strstr(output, part))
+#define says(part)         assert_non_null(strstr(output, part))
 #define says_like(pattern) assert_int_equal(fnmatch("*" pattern "*", output, 0), 0)
-#define says_not(part) assert_null(strstr(output, part))
+#define says_not(part)     assert_null(strstr(output, part))
 
 static void poke(const char *file, off_t at, uint8_t xor)
 {

@@ -48,6 +48,12 @@ static void one_moment_has_many_spellings(void **state)
     ALL(moment, "21:30", "yesterday 9:30pm", "21:30 yesterday", "thursday 21:30", "20:30Z");
     ALL(moment, "930m ago", "15h30m ago", "15.5 hours ago", "15 hours and 30 minutes ago",
         "-930min");
+    ALL(moment, "31 Dec 2026 21:30", "31. Dec 21:30", "Dec 31 2026 9:30pm", "2026-12-31_21:30",
+        "15h, 30m ago");
+    ALL("2026-03-14T08:30:00.000Z", "14.3.2026 9:30", "Mar 14 09:30:00", "14 March 2026 09:30",
+        "Sat 14 Mar 9:30 am");
+    ALL("2027-01-01T09:00:00.000Z", "01/01/2027 10:00", "1st Jan 10am", "1.1.2027 10:00",
+        "Fri 10:00", "2027-01-01 10:00+01");
     ALL("2027-01-01T11:00:00.000Z", "an hour ago", "12pm", "today 12:00");
     ALL("2026-12-31T23:00:00.000Z", "12am", "0:00");
 }
@@ -73,12 +79,12 @@ static void a_text_with_two_readings_is_refused(void **state)
 static void nonsense_is_refused(void **state)
 {
     (void)state;
-    ALL("does not exist", "2026-03-29 02:30", "2026-02-29 10:00", "2026-13-01 10:00",
-        "Mon 2026-12-31 10:00");
+    ALL("does not exist", "2026-03-29 02:30", "2026-02-29 10:00", "Mon 2026-12-31 10:00");
     ALL("minutes or months", "1M ago", "-1M", "2 M ago", "1M2d ago", "1h 5M ago");
     ALL("mixes a time and a span", "14:05 -10min", "14:05-10m", "today 14:05 +2 hours",
         "14:05 - 1 day", "14:05 UTC-10sec", "14:05+01:00 -30 mins");
-    ALL("is not a time", "14:05 -1 month", "14:05 -10mnts", "14:05 -20");
+    ALL("is not a time", "14:05 -1 month", "14:05 -10mnts", "14:05 -20", "2026-13-01 10:00",
+        "14:5");
     ALL("is not a time", "", "soon", "10", "10m", "10 ago", "1,500s ago", "1 month ago",
         "10m ago x", "25:00", "10:60", "13pm", "10:00 11:00", "10:00Z junk", "10:00+25:00",
         "99999999999999999999d ago");
@@ -89,12 +95,12 @@ static void a_span_needs_a_clear_unit(void **state)
     uint64_t ms;
 
     (void)state;
-    assert_true(point_time_parse_span("1w 2 days", &ms));
+    assert_true(subcommand_parse_span("1w 2 days", &ms));
     assert_int_equal(ms, HOUR_MS * 9 * 24);
-    assert_false(point_time_parse_span("7", &ms));
-    assert_false(point_time_parse_span("-7d", &ms));
-    assert_false(point_time_parse_span("6M", &ms));
-    assert_true(point_time_parse_span("6 MIN", &ms));
+    assert_false(subcommand_parse_span("7", &ms));
+    assert_false(subcommand_parse_span("-7d", &ms));
+    assert_false(subcommand_parse_span("6M", &ms));
+    assert_true(subcommand_parse_span("6 MIN", &ms));
     assert_false(subcommand_parse_duration("6 M", &ms));
     assert_true(subcommand_parse_duration("6m", &ms));
 }

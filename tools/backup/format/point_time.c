@@ -1,6 +1,8 @@
 /* Parses and formats times. It never guesses: a text with two readings is refused. */
 #include "tools/backup/format/point_time.h"
 
+#include "tools/lib_subcommand.h"
+
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,11 +18,49 @@
 #define NOT_A_TIME                                                                                 \
     "is not a time such as 2027-03-14T09:30:00Z, '2027-03-14 09:30', 'today 09:30' or '10m ago'"
 
+enum { HAS_DATE = 1, HAS_YEAR = 2, HAS_WEEKDAY = 4, HAS_CLOCK = 8, HAS_DAYS_AGO = 16 };
+
+/* The parts of a time, which may come in any order. `len` is the length of a part without separators. */
+static const struct {
+    const char *format;
+    unsigned has;
+    size_t len;
+} parts[] = {{"%Y-%m-%d", HAS_DATE | HAS_YEAR, 0},
+             {"%Y/%m/%d", HAS_DATE | HAS_YEAR, 0},
+             {"%Y.%m.%d", HAS_DATE | HAS_YEAR, 0},
+             {"%Y%m%d", HAS_DATE | HAS_YEAR, 8},
+             {"%d.%m.%Y", HAS_DATE | HAS_YEAR, 0},
+             {"%d/%m/%Y", HAS_DATE | HAS_YEAR, 0},
+             {"%m/%d/%Y", HAS_DATE | HAS_YEAR, 0},
+             {"%d-%m-%Y", HAS_DATE | HAS_YEAR, 0},
+             {"%m-%d-%Y", HAS_DATE | HAS_YEAR, 0},
+             {"%d-%b-%Y", HAS_DATE | HAS_YEAR, 0},
+             {"%d/%b/%Y", HAS_DATE | HAS_YEAR, 0},
+             {"%d %b", HAS_DATE, 0},
+             {"%d. %b", HAS_DATE, 0},
+             {"%b %d", HAS_DATE, 0},
+             {"%b. %d", HAS_DATE, 0},
+             {"%Y", HAS_YEAR, 4},
+             {"%a", HAS_WEEKDAY, 0},
+             {"%H:%M:%S", HAS_CLOCK, 0},
+             {"%H:%M", HAS_CLOCK, 0},
+             {"%H%M%S", HAS_CLOCK, 6},
+             {"%I:%M:%S %p", HAS_CLOCK, 0},
+             {"%I:%M %p", HAS_CLOCK, 0},
+             {"%I %p", HAS_CLOCK, 0},
+             {"today", HAS_DAYS_AGO, 0},
+             {"yesterday", HAS_DAYS_AGO, 0},
+             {"t", 0, 0},
+             {"at", 0, 0},
+             {",", 0, 0},
+             {"_", 0, 0},
+             {" ", 0, 0}};
+
 struct fields {
-    int year, month, day; /* 0: not given */
-    bool has_days_ago, has_clock, has_offset, has_short_offset, has_two_dates;
-    int days_ago, weekday; /* Sunday is 1 */
-    int hour, minute, second, ms;
+    unsigned has;
+    struct tm tm;
+    int weekday, days_ago, ms;
+    bool has_offset, has_short_offset, has_two_dates;
     long offset_s;
     char zone[8]; /* an abbreviation, which must be the local one */
 };
@@ -36,255 +76,129 @@ const char *point_time_format(uint64_t time_ms, char text[POINT_TIME_TEXT])
     return text;
 }
 
-/* Words. A take function advances *at only if it succeeds. */
+/* A take function advances *at only if it succeeds. */
 
-/* Lower case, with plain spaces and none at the ends. Browsers and spreadsheets put no-break spaces into times. */
+static bool take_word(const char **at, const char *word)
+{
+    size_t len = strlen(word);
+    bool found = strncasecmp(*at, word, len) == 0 &&
+                 !(isalpha((unsigned char)word[len - 1]) && isalpha((unsigned char)(*at)[len]));
+
+    *at += found ? len : 0;
+    return found;
+}
+
+/* Lower case, with plain spaces and none at the ends, and without what strptime() and the parser of spans do not know. Browsers and
+ * spreadsheets put no-break spaces into times. */
 static bool normalize(const char *text, char out[TEXT_MOST])
 {
     size_t len = 0;
 
-    while (*text != '\0' && len + 1 < TEXT_MOST) {
-        size_t space = strncmp(text, "\u00a0", 2) == 0   ? 2
-                       : strncmp(text, "\u202f", 3) == 0 ? 3
-                                                         : isspace((unsigned char)*text) != 0;
+    while (*text != '\0' && len + 2 < TEXT_MOST) {
+        int last = len > 0 ? (unsigned char)out[len - 1] : ' ';
 
-        if (space == 0)
+        if (take_word(&text, "\u00a0") || take_word(&text, "\u202f") || take_word(&text, ", ") ||
+            (last == ' ' && take_word(&text, "and")) || (isspace((unsigned char)*text) && text++)) {
+            out[len] = ' ';
+            len += last != ' ';
+        } else if (take_word(&text, ".m.")) {
+            out[len++] = 'm';
+        } else if (len == 0 && (take_word(&text, "a ") || take_word(&text, "an "))) {
+            out[len++] = '1';
+        } else if (!isdigit(last) || !(take_word(&text, "st") || take_word(&text, "nd") ||
+                                       take_word(&text, "rd") || take_word(&text, "th"))) {
             out[len++] = (char)tolower((unsigned char)*text++);
-        else if (len > 0 && out[len - 1] != ' ')
-            out[len++] = ' ';
-        text += space;
+        }
     }
     out[len - (len > 0 && out[len - 1] == ' ')] = '\0';
     return *text == '\0';
-}
-
-/* One of the words, which are separated by spaces. Returns its place from 1, or 0. */
-static int take_word(const char **at, const char *words)
-{
-    const char *start = *at + strspn(*at, " ,");
-
-    for (int place = 1; *words != '\0'; place++) {
-        size_t len = strcspn(words, " ");
-
-        if (strncmp(start, words, len) == 0 && !isalpha((unsigned char)start[len])) {
-            *at = start + len;
-            return place;
-        }
-        words += len + (words[len] == ' ');
-    }
-    return 0;
-}
-
-static bool take_char(const char **at, const char *any)
-{
-    bool found = **at != '\0' && strchr(any, **at) != NULL;
-
-    *at += found;
-    return found;
-}
-
-static bool take_digits(const char **at, size_t least, size_t most, int *number)
-{
-    size_t len = strspn(*at, DIGITS);
-
-    if (len < least || len > most)
-        return false;
-    *number = (int)strtol(*at, NULL, 10);
-    *at += len;
-    return true;
 }
 
 static int take_fraction_ms(const char **at)
 {
     int ms = 0;
 
-    if (**at != '\0' && isdigit((unsigned char)(*at)[1]) && take_char(at, ".,"))
+    if (**at != '\0' && isdigit((unsigned char)(*at)[1]) &&
+        (take_word(at, ".") || take_word(at, ",")))
         for (int scale = 100; isdigit((unsigned char)**at); scale /= 10)
             ms += scale * (*(*at)++ - '0');
     return ms;
 }
 
-/* Spans. */
-
-static bool take_amount(const char **at, uint64_t *sum_ms)
+/* strptime() stops in the middle of a word or number, and takes "9:3" for "9:03". */
+static bool is_whole(const char *start, const char *end)
 {
-    static const struct {
-        const char *words;
-        uint64_t ms;
-    } units[] = {{"ms", 1},
-                 {"s sec secs second seconds", 1000},
-                 {"m min mins minute minutes", 60000},
-                 {"h hr hrs hour hours", 3600000},
-                 {"d day days", 86400000},
-                 {"w week weeks", 604800000}};
-    const char *p = *at + strspn(*at, " ");
-    int whole = 1;
+    for (const char *at = start; at < end; at++)
+        if (*at == ':' && strspn(at + 1, DIGITS) != 2)
+            return false;
+    return isdigit((unsigned char)end[-1])
+               ? !isdigit((unsigned char)*end) && *end != ':'
+               : !isalpha((unsigned char)end[-1]) || !isalpha((unsigned char)*end);
+}
 
-    if (!take_word(&p, "a an") && !take_digits(&p, 1, 9, &whole))
-        return false;
-    int thousandths = *p == '.' ? take_fraction_ms(&p) : 0;
+/* The longest part that the text does not have yet. */
+static bool take_part(const char **at, struct fields *f)
+{
+    const char *longest = *at;
+    struct fields best = *f;
 
-    for (size_t i = 0; i < sizeof units / sizeof *units; i++) {
-        if (take_word(&p, units[i].words)) {
-            *sum_ms += (uint64_t)whole * units[i].ms + (uint64_t)thousandths * units[i].ms / 1000;
-            *at = p;
-            return true;
-        }
+    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++) {
+        struct fields next = *f;
+        const char *end = f->has & parts[i].has ? NULL : strptime(*at, parts[i].format, &next.tm);
+
+        if (end == NULL || end == *at || (**at == ' ' && parts[i].has != 0) ||
+            !is_whole(*at, end) ||
+            (parts[i].len != 0 &&
+             (strspn(*at, DIGITS) != parts[i].len || end != *at + parts[i].len)))
+            continue;
+        best.has_two_dates |= end == longest && next.tm.tm_mon != best.tm.tm_mon;
+        if (end <= longest)
+            continue;
+        next.has |= parts[i].has;
+        next.weekday = parts[i].has == HAS_WEEKDAY ? next.tm.tm_wday : f->weekday;
+        next.days_ago += parts[i].format[0] == 'y';
+        if (parts[i].format[strlen(parts[i].format) - 1] == 'S')
+            next.ms = take_fraction_ms(&end);
+        best = next;
+        longest = end;
     }
-    return false;
-}
+    bool found = longest != *at;
 
-static bool take_span(const char **at, uint64_t *span_ms)
-{
-    const char *start = *at;
-
-    for (*span_ms = 0; take_amount(at, span_ms);)
-        if (!take_word(at, "and"))
-            take_char(at, ",");
-    return *at != start;
-}
-
-/* To systemd and rclone, M is a month. */
-static bool has_capital_m(const char *span)
-{
-    for (const char *m = span; (m = strchr(m, 'M')) != NULL; m++)
-        if (!isalpha((unsigned char)m[1]))
-            return true;
-    return false;
-}
-
-bool point_time_parse_span(const char *text, uint64_t *span_ms)
-{
-    char plain[TEXT_MOST] = "";
-    const char *at = plain;
-
-    return !has_capital_m(text) && normalize(text, plain) && take_span(&at, span_ms) && *at == '\0';
-}
-
-/* Dates and times of day. */
-
-/* 2027-03-14, 2027/3/14, 20270314, 14.3.2027, 14/3/2027 or 3/14/2027. */
-static bool take_date(const char **at, struct fields *f)
-{
-    const char *p = *at;
-    int a, b, c;
-
-    if (take_digits(&p, 8, 8, &a)) {
-        c = a % 100;
-        b = a / 100 % 100;
-        a /= 10000;
-    } else if (!take_digits(&p, 1, 4, &a) || !take_char(&p, "-/.") || !take_digits(&p, 1, 2, &b) ||
-               !take_char(&p, "-/.") || !take_digits(&p, 1, 4, &c)) {
-        return false;
-    }
-    bool year_first = a >= 1000, has_dots = (*at)[strspn(*at, DIGITS)] == '.';
-
-    if (a == 0 || b == 0 || c == 0 || f->year != 0 || f->month != 0 || f->day != 0)
-        return false;
-    f->has_two_dates = !year_first && (c < 1000 || (!has_dots && a != b && a <= 12 && b <= 12));
-    f->year = year_first ? a : c;
-    f->month = year_first || b <= 12 ? b : a;
-    f->day = year_first ? c : b <= 12 ? a : b;
-    *at = p;
-    return true;
-}
-
-/* 9:30, 09:30:15.250, 093015, 9:30 pm or 9pm. */
-static bool take_clock(const char **at, struct fields *f)
-{
-    const char *p = *at;
-    int hour, minute = -1, second = -1;
-
-    if (f->day != 0 && take_digits(&p, 6, 6, &hour)) {
-        second = hour % 100;
-        minute = hour / 100 % 100;
-        hour /= 10000;
-    } else if (!take_digits(&p, 1, 2, &hour) ||
-               (take_char(&p, ":") && !take_digits(&p, 2, 2, &minute)) ||
-               (take_char(&p, ":") && !take_digits(&p, 2, 2, &second))) {
-        return false;
-    }
-    int ms = second >= 0 ? take_fraction_ms(&p) : 0, half = take_word(&p, "am pm a.m. p.m.");
-
-    if (f->has_clock || (half == 0 ? minute < 0 || hour > 23 : hour < 1 || hour > 12) ||
-        minute > 59 || second > 60)
-        return false;
-    f->has_clock = true;
-    f->hour = half == 0 ? hour : hour % 12 + (half % 2 == 0 ? 12 : 0);
-    f->minute = minute < 0 ? 0 : minute;
-    /* Unix time has no leap second. */
-    f->second = second < 0 ? 0 : second == 60 ? 59 : second;
-    f->ms = second == 60 ? 999 : ms;
-    *at = p;
-    return true;
+    *f = best;
+    *at = longest;
+    return found;
 }
 
 /* Z, UTC, +02:00, -0500 or UTC+2. No zone is more than 14 hours off. */
 static bool take_offset(const char **at, struct fields *f)
 {
     const char *p = *at;
-    int hours = 0, minutes = -1;
+    bool named = take_word(&p, "z") || take_word(&p, "utc") || take_word(&p, "gmt");
+    const char *end = p;
+    struct tm tm = {0};
 
-    take_word(&p, "z utc gmt");
-    long sign = *p == '-' ? -1 : 1;
-
-    if (take_char(&p, "+-")) {
-        if (take_digits(&p, 4, 4, &hours)) {
-            minutes = hours % 100;
-            hours /= 100;
-        } else if (!take_digits(&p, 1, 2, &hours) ||
-                   (take_char(&p, ":") && !take_digits(&p, 2, 2, &minutes))) {
-            return false;
-        }
+    if ((*p == '+' || *p == '-') && strspn(p + 1, DIGITS) == 1 && p[2] != ':') {
+        tm.tm_gmtoff = strtol(p, NULL, 10) * 3600;
+        end = p + 2;
+    } else if (!named || *p == '+' || *p == '-') {
+        end = strptime(p, "%z", &tm);
     }
-    long offset_s = sign * (hours * 3600 + (minutes < 0 ? 0 : minutes) * 60);
-
-    if (p == *at || !f->has_clock || hours > 14 || minutes > 59 ||
-        (f->has_offset && f->offset_s != offset_s))
+    if (end == NULL || !is_whole(*at, end) || !(f->has & HAS_CLOCK) ||
+        labs(tm.tm_gmtoff) > 14L * 3600 || (f->has_offset && f->offset_s != tm.tm_gmtoff))
         return false;
     f->has_offset = true;
-    f->has_short_offset = minutes < 0;
-    f->offset_s = offset_s;
-    *at = p;
+    f->has_short_offset = end - p <= 3;
+    f->offset_s = tm.tm_gmtoff;
+    *at = end;
     return true;
 }
 
-static bool set_once(int *field, int value)
-{
-    bool ok = *field == 0 && value != 0;
-
-    *field = value;
-    return ok;
-}
-
-static bool take_field(const char **at, struct fields *f)
+/* The name of a zone. Some programs print one after an offset with minutes. */
+static bool take_zone(const char **at, struct fields *f)
 {
     size_t letters = strspn(*at, LETTERS);
-    int n;
 
-    if (take_char(at, " ,_") || take_word(at, "t at") || take_date(at, f) || take_clock(at, f) ||
-        take_offset(at, f) ||
-        (!f->has_clock && (f->day != 0 || f->month != 0) && take_char(at, "-/.")))
-        return true;
-    if ((n = take_word(at, "jan feb mar apr may jun jul aug sep oct nov dec january february march "
-                           "april may june july august september october november december")) != 0)
-        return set_once(&f->month, (n - 1) % 12 + 1);
-    if ((n = take_word(at, "sun mon tue wed thu fri sat sunday monday tuesday wednesday thursday "
-                           "friday saturday")) != 0)
-        return set_once(&f->weekday, (n - 1) % 7 + 1);
-    if (!f->has_days_ago && (n = take_word(at, "today yesterday")) != 0) {
-        f->days_ago = n - 1;
-        f->has_days_ago = true;
-        return true;
-    }
-    if (take_digits(at, 4, 4, &n))
-        return set_once(&f->year, n);
-    if (take_digits(at, 1, 2, &n)) {
-        take_word(at, "st nd rd th");
-        return set_once(&f->day, n);
-    }
-    /* The name of a zone. Some programs print one after an offset with minutes. */
-    if (!f->has_clock || f->zone[0] != '\0' || letters < 3 || letters > 5 ||
+    if (!(f->has & HAS_CLOCK) || f->zone[0] != '\0' || letters < 3 || letters > 5 ||
         (f->has_offset && (f->offset_s == 0 || f->has_short_offset)))
         return false;
     memcpy(f->zone, *at, letters);
@@ -292,11 +206,14 @@ static bool take_field(const char **at, struct fields *f)
     return true;
 }
 
-/* Does the text go on like "-10min" or "UTC + 2 hours"? That would pass for an offset and the name of its zone. */
-static bool is_arithmetic(const char *at)
+/* Does the text end like "-10min" or "+ 2 hours"? That would pass for an offset and the name of its zone. */
+static bool is_arithmetic(const char *text)
 {
-    take_word(&at, "z utc gmt");
-    return take_char(&at, "+-") && take_amount(&at, &(uint64_t){0});
+    for (const char *sign = text; (sign = strpbrk(sign + 1, "+-")) != NULL;)
+        if (subcommand_parse_span(sign + 1 + (sign[1] == ' '), &(uint64_t){0}) &&
+            strpbrk(sign, LETTERS) != NULL)
+            return true;
+    return false;
 }
 
 /* From fields to a time. */
@@ -322,7 +239,8 @@ static const char *apply_zone(const struct fields *f, time_t wall, uint64_t *tim
     for (time_t near = wall - DAY_S; near <= wall + DAY_S; near += DAY_S) {
         time_t time = wall - calendar_of(f, near).tm_gmtoff;
         struct tm tm = calendar_of(f, time);
-        uint64_t ms = time < 0 ? 0 : (uint64_t)time * 1000 + (uint64_t)f->ms;
+        uint64_t ms =
+            time < 0 ? 0 : (uint64_t)time * 1000 + (f->tm.tm_sec < 60 ? (uint64_t)f->ms : 999);
 
         if (time + tm.tm_gmtoff != wall ||
             (named && (tm.tm_zone == NULL || strcasecmp(tm.tm_zone, f->zone) != 0)))
@@ -344,26 +262,27 @@ static const char *resolve(const struct fields *f, uint64_t now_ms, uint64_t old
 {
     struct tm now = calendar_of(f, (time_t)(now_ms / 1000)), tm = now;
 
-    tm.tm_hour = f->hour;
-    tm.tm_min = f->minute;
-    tm.tm_sec = f->second;
-    if (f->day != 0) {
-        tm.tm_year = f->year != 0 ? f->year - 1900 : now.tm_year - (f->month - 1 > now.tm_mon);
-        tm.tm_mon = f->month - 1;
-        tm.tm_mday = f->day;
+    /* Unix time has no leap second. */
+    tm.tm_hour = f->tm.tm_hour;
+    tm.tm_min = f->tm.tm_min;
+    tm.tm_sec = f->tm.tm_sec < 60 ? f->tm.tm_sec : 59;
+    if (f->has & HAS_DATE) {
+        tm.tm_year = f->has & HAS_YEAR ? f->tm.tm_year : now.tm_year - (f->tm.tm_mon > now.tm_mon);
+        tm.tm_mon = f->tm.tm_mon;
+        tm.tm_mday = f->tm.tm_mday;
     }
     time_t wall = timegm(&tm);
 
-    if (f->day != 0 && (tm.tm_mon != f->month - 1 || tm.tm_mday != f->day ||
-                        (f->weekday != 0 && tm.tm_wday != f->weekday - 1)))
+    if (f->has & HAS_DATE &&
+        (tm.tm_mday != f->tm.tm_mday || (f->has & HAS_WEEKDAY && tm.tm_wday != f->weekday)))
         return "names a date that does not exist";
-    if (f->day != 0 || f->has_days_ago)
+    if (f->has & (HAS_DATE | HAS_DAYS_AGO))
         return apply_zone(f, wall - (time_t)f->days_ago * DAY_S, time_ms);
-    time_t period = f->weekday != 0 ? 7 * DAY_S : DAY_S;
+    time_t period = f->has & HAS_WEEKDAY ? 7 * DAY_S : DAY_S;
     uint64_t earlier_ms = 0;
 
-    if (f->weekday != 0)
-        wall -= (time_t)((now.tm_wday + 8 - f->weekday) % 7) * DAY_S;
+    if (f->has & HAS_WEEKDAY)
+        wall -= (time_t)((now.tm_wday + 7 - f->weekday) % 7) * DAY_S;
     if (wall > timegm(&now))
         wall -= period;
     apply_zone(f, wall - period, &earlier_ms);
@@ -375,7 +294,7 @@ static const char *resolve(const struct fields *f, uint64_t now_ms, uint64_t old
 /* Seconds since 1970, as date +%s prints them, or milliseconds. */
 static bool parse_unix_time(const char *at, uint64_t *time_ms)
 {
-    take_char(&at, "@");
+    take_word(&at, "@");
     size_t len = strspn(at, DIGITS);
 
     *time_ms = strtoull(at, NULL, 10);
@@ -385,40 +304,51 @@ static bool parse_unix_time(const char *at, uint64_t *time_ms)
     return (len == 10 || len == 13) && *at == '\0';
 }
 
+/* "now", "-10m" or "10m ago". */
+static bool parse_ago(char plain[TEXT_MOST], uint64_t *span_ms)
+{
+    size_t len = strlen(plain);
+
+    if (plain[0] == '-')
+        return subcommand_parse_span(plain + 1 + (plain[1] == ' '), span_ms);
+    if (len < 4 || strcmp(plain + len - 4, " ago") != 0)
+        return strcmp(plain, "now") == 0;
+    plain[len - 4] = '\0';
+    bool valid = subcommand_parse_span(plain, span_ms);
+
+    plain[len - 4] = ' ';
+    return valid;
+}
+
 const char *point_time_parse(const char *text, uint64_t now_ms, uint64_t oldest_ms,
                              uint64_t *time_ms)
 {
     char plain[TEXT_MOST] = "";
-    const char *at = plain;
     struct fields f = {0};
     uint64_t span_ms = 0;
 
-    if (!normalize(text, plain))
+    if (!normalize(text, plain) || plain[0] == '\0')
         return NOT_A_TIME;
     if (parse_unix_time(plain, time_ms))
         return NULL;
-    if (take_char(&at, "-")
-            ? take_span(&at, &span_ms)
-            : take_word(&at, "now") || (take_span(&at, &span_ms) && take_word(&at, "ago"))) {
+    if (parse_ago(plain, &span_ms)) {
         *time_ms = span_ms < now_ms ? now_ms - span_ms : 0;
-        return *at != '\0'           ? NOT_A_TIME
-               : has_capital_m(text) ? "is ambiguous, because M can mean minutes or months: write "
-                                       "m, or a number of days"
-                                     : NULL;
+        return subcommand_may_mean_months(text) ? "is ambiguous, because M can mean minutes or "
+                                                  "months: write m, or a number of days"
+                                                : NULL;
     }
-    for (at = plain; *at != '\0';) {
-        if (f.has_clock && is_arithmetic(at))
-            return "mixes a time and a span: give the resulting time, or a span alone such as '10m "
-                   "ago'";
-        if (!take_field(&at, &f))
+    if (is_arithmetic(plain))
+        return "mixes a time and a span: give the resulting time, or a span alone such as '10m "
+               "ago'";
+    for (const char *at = plain; *at != '\0';)
+        if (!take_part(&at, &f) && !take_offset(&at, &f) && !take_zone(&at, &f))
             return NOT_A_TIME;
-    }
-    if ((f.day != 0) != (f.month != 0) || (f.year != 0 && f.day == 0) ||
-        (f.has_days_ago && (f.day != 0 || f.weekday != 0)) || plain[0] == '\0')
+    if ((f.has & (HAS_YEAR | HAS_DATE)) == HAS_YEAR ||
+        (f.has & HAS_DAYS_AGO && f.has & (HAS_DATE | HAS_WEEKDAY)))
         return NOT_A_TIME;
-    if (f.has_two_dates)
+    if (f.has_two_dates || (f.has & HAS_YEAR && f.tm.tm_year < 1000 - 1900))
         return "is ambiguous: write the date as YEAR-MONTH-DAY";
-    if (!f.has_clock)
+    if (!(f.has & HAS_CLOCK))
         return "is ambiguous: add the time of day";
     tzset();
     return resolve(&f, now_ms, oldest_ms, time_ms);

@@ -10,9 +10,6 @@
 /* RFC 3339 in UTC, with milliseconds. Returns `text`. */
 const char *point_time_format(uint64_t time_ms, char text[POINT_TIME_TEXT]);
 
-/* Parse a span such as "7d", "1h30m" or "2 weeks". Each number needs a unit. */
-bool point_time_parse_span(const char *text, uint64_t *span_ms);
-
 /* Parse RFC 3339, a date and time in the zone of TZ, or a span and "ago". A time without a date is its last occurrence,
  * and is ambiguous if it has occurred twice since `oldest_ms`. Returns NULL, or the rest of a sentence about the text. */
 const char *point_time_parse(const char *text, uint64_t now_ms, uint64_t oldest_ms,
