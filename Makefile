@@ -97,7 +97,7 @@ HEADERS  := ini.h:libinih-dev lmdb.h:liblmdb-dev msgpack.h:libmsgpack-dev xxhash
             lua.h:liblua5.1-0-dev lua-cjson.h:lua-cjson-dev lua-bitop.h:lua-bitop-dev event2/http.h:libevent-dev zlib.h:zlib1g-dev zstd.h:libzstd-dev
 
 objects   = $(patsubst %.c,$(BUILD)/obj/%.o,$(1))
-folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c $(d)/*/*/*.c)))
+folder    = $(sort $(foreach d,$(1),$(wildcard $(d)/*.c $(d)/*/*.c $(d)/*/*/*.c $(d)/*/*/*/*.c $(d)/*/*/*/*/*.c)))
 body      = $(filter-out %/main.c,$(call folder,$(1)))
 lib_src  := $(foreach d,$(SHARED),$(call folder,$(d)))
 
@@ -244,7 +244,7 @@ $(foreach d,$(BODIES),$(eval $(call body_rule,$(d))))
 
 # These tests show that a layer needs none of the folders above it, so they get the other objects in place of the library.
 core_group_alone_LIB := $(call objects,$(filter-out $(patsubst %,core/linearizable/%/%,copy shard follower dispatch),$(call folder,base core)))
-core_large_alone_LIB := $(call objects,$(filter-out core/coord/% core/antientropy/%,$(call folder,base core)))
+core_large_alone_LIB := $(call objects,$(filter-out $(patsubst %,core/available/%/%,quorum handoff coord antientropy),$(call folder,base core)))
 
 # This one injects bugs, which only the simulator's objects have.
 core_catalog_order_sim_LIB := $(patsubst %.c,$(BUILD)/obj-sim/%.o,$(call folder,core/catalog)) $(LIB)

@@ -6,7 +6,7 @@
 #include "base/hist.h"
 #include "base/rand.h"
 #include "conf/conf.h"
-#include "core/antientropy/census.h"
+#include "core/available/antientropy/census.h"
 #include "ipc/aside.h"
 #include "ipc/child.h"
 #include "shm/node_seg.h"
@@ -165,7 +165,7 @@ void round_give_way(struct antientropyd *a, uint32_t partition, const struct nod
                     uint64_t us);
 bool round_gives_way(const struct antientropyd *a, uint32_t partition, const struct node_id *peer);
 
-/* standing.c: what follows from an agreement (core/antientropy/exchange.h). */
+/* standing.c: what follows from an agreement (core/available/antientropy/exchange.h). */
 struct agreement {
     struct node_id peer;
     uint64_t as_of_ms, taken_until_ms, learned_ms;

@@ -1,4 +1,4 @@
-/* Connects the census (core/antientropy/census.h) to the other nodes and to the workers' segments, and publishes who holds
+/* Connects the census (core/available/antientropy/census.h) to the other nodes and to the workers' segments, and publishes who holds
  * tombstones back. Runs in antientropyd. */
 #include "antientropyd/antientropyd.h"
 

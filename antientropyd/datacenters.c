@@ -1,10 +1,10 @@
-/* Repair with the other data centres: begins the exchanges that core/antientropy/remote.h asks for, divides the
+/* Repair with the other data centres: begins the exchanges that core/available/antientropy/remote.h asks for, divides the
  * bandwidth between them and shipping, and publishes how they stand. Runs in antientropyd; reads the workers' segments. */
 #include "antientropyd/antientropyd.h"
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "core/antientropy/remote_gaps.h"
+#include "core/available/antientropy/remote_gaps.h"
 
 #include <stdlib.h>
 

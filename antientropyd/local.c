@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/log.h"
-#include "core/antientropy/exchange.h"
+#include "core/available/antientropy/exchange.h"
 #include "core/ring/ring.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"

@@ -12,7 +12,7 @@
 #include "base/rand.h"
 #include "base/token_bucket.h"
 #include "base/varint.h"
-#include "core/antientropy/exchange.h"
+#include "core/available/antientropy/exchange.h"
 #include "core/ring/datacenter.h"
 #include "ipc/accept.h"
 #include "ipc/frame.h"

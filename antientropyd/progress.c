@@ -1,6 +1,6 @@
 /* Is this node done with joining or draining? A sweep asks the workers for the state of every vnode, because only they
  * know which vnodes exist and which standing is durable. The result goes to repair.seg, and gossipd announces it. The
- * rules are in core/antientropy/remote.h. Runs in antientropyd. */
+ * rules are in core/available/antientropy/remote.h. Runs in antientropyd. */
 #include "antientropyd/antientropyd.h"
 
 #include "base/clock.h"

@@ -1,4 +1,4 @@
-/* Exchanges under way. See session.h. Runs in antientropyd; the rules are in core/antientropy/exchange.h. */
+/* Exchanges under way. See session.h. Runs in antientropyd; the rules are in core/available/antientropy/exchange.h. */
 #include "antientropyd/antientropyd.h"
 
 #include "base/check.h"
@@ -7,7 +7,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
-#include "core/antientropy/purge_guard.h"
+#include "core/available/antientropy/purge_guard.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -478,7 +478,7 @@ static bool is_behind(const struct session *s)
 }
 
 /* Of two replicas the one that lacks something begins, for only the initiator can tell until when it has what the other
- * had (core/antientropy/exchange.h). A joining replica may lack nothing of a local peer's, and wait for a remote one. */
+ * had (core/available/antientropy/exchange.h). A joining replica may lack nothing of a local peer's, and wait for a remote one. */
 static bool is_to_begin(const struct antientropyd *a, const struct repair_OPEN *open,
                         const struct node_id *peer)
 {

@@ -1,4 +1,4 @@
-/* One exchange under way: core/antientropy/exchange.h bound to a peer's connection, the own worker and a snapshot
+/* One exchange under way: core/available/antientropy/exchange.h bound to a peer's connection, the own worker and a snapshot
  * of the vnode. A fixed number of them, for exchanges that this node has begun and for those that it
  * was asked for. */
 #ifndef CLOCKWISE_ANTIENTROPYD_SESSION_H
@@ -8,7 +8,7 @@
 #include "antientropyd/peers.h"
 #include "antientropyd/turn.h"
 #include "antientropyd/vnodes.h"
-#include "core/antientropy/exchange.h"
+#include "core/available/antientropy/exchange.h"
 
 struct antientropyd;
 

@@ -1,5 +1,5 @@
 /* What follows from agreements: that a vnode is whole, that its horizon may rise, that a surplus one may
- * go. And the note of when this node was in touch with others. The rules are in core/object/horizon.h. Runs in
+ * go. And the note of when this node was in touch with others. The rules are in core/available/object/horizon.h. Runs in
  * antientropyd. */
 #include "antientropyd/antientropyd.h"
 

@@ -5,7 +5,7 @@
 #define CLOCKWISE_ANTIENTROPYD_VNODES_H
 
 #include "antientropyd/incoming.h"
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "core/proto/repair.h"
 #include "store/snapshot/snapshot.h"
 

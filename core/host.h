@@ -1,4 +1,4 @@
-/* The storage and the network of database 0, as a worker or the simulator provides them to core/coord and core/large. */
+/* The storage and the network of database 0, as a worker or the simulator provides them to core/available/coord and core/available/large. */
 #ifndef CLOCKWISE_CORE_HOST_H
 #define CLOCKWISE_CORE_HOST_H
 
@@ -28,7 +28,7 @@ struct coord_host {
      * later than that; from store it may be 0. */
     int (*load)(void *arg, uint32_t partition, const struct position *pos, struct slice key,
                 struct slice *object, uint64_t *lsn);
-    /* As load, but it may return the object's summary (core/object/object_summary.h). May be NULL. */
+    /* As load, but it may return the object's summary (core/available/object/object_summary.h). May be NULL. */
     int (*load_summary)(void *arg, uint32_t partition, const struct position *pos, struct slice key,
                         struct slice *object);
     /* All loads return -ERR_COLD instead of waiting for the disk. `fetch` then starts to read all that they have
@@ -50,10 +50,10 @@ struct coord_host {
     /* As store_get_at() in store.h. */
     int (*load_at)(void *arg, uint32_t partition, const struct position *pos, struct slice *object,
                    uint64_t *lsn);
-    /* How far may this vnode be believed, and what is its horizon (core/object/horizon.h)? Returns enum
+    /* How far may this vnode be believed, and what is its horizon (core/available/object/horizon.h)? Returns enum
      * standing. May be NULL: whole, horizon 0. */
     int (*standing)(void *arg, uint32_t partition, uint64_t *horizon_ms);
-    /* What was just stored came late (core/object/horizon.h). May be NULL. */
+    /* What was just stored came late (core/available/object/horizon.h). May be NULL. */
     void (*late)(void *arg, uint32_t partition);
     /* Remove the object of a key for good. May be NULL if nothing is ever dropped. */
     int (*drop)(void *arg, uint32_t partition, const struct position *pos, struct slice key,
@@ -79,7 +79,7 @@ struct coord_host {
     void (*piling)(void *arg, struct slice key, uint32_t siblings);
     /* A monotonic clock, to report how long an update took. May be NULL. */
     uint64_t (*now_ns)(void);
-    /* As update_key.run_script in core/update/update.h. May be NULL: an update with a script fails. */
+    /* As update_key.run_script in core/available/update/update.h. May be NULL: an update with a script fails. */
     bool (*run_script)(void *arg, struct update_script *script);
     /* The pages of large collections, as in store/pages.h. All may be NULL: collections then keep their limits. */
     int (*page_get)(void *arg, uint32_t partition, const struct position *pos, const uint8_t *id,

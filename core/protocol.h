@@ -12,7 +12,7 @@
 
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */
 #define PROTOCOL_SHOW    2 /* the first version that knows SHOW and SHOWN */
-/* The first version with PUT_READ_FIRST and with object format 2 (core/object/object.h). */
+/* The first version with PUT_READ_FIRST and with object format 2 (core/available/object/object.h). */
 #define PROTOCOL_READ_FIRST  3
 #define PROTOCOL_FORMAT_2    3
 #define PROTOCOL_GROUPS      3 /* the first version with linearizable databases */

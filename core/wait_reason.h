@@ -1,5 +1,5 @@
 /* Why work on database 0 cannot go on yet. A function returns the reason in place of an error, and can be repeated. Its caller keeps
- * the request (core/coord/coord_cold.h), which runs again after the event that is named here. */
+ * the request (core/available/coord/coord_cold.h), which runs again after the event that is named here. */
 #ifndef CLOCKWISE_CORE_WAIT_REASON_H
 #define CLOCKWISE_CORE_WAIT_REASON_H
 
@@ -17,7 +17,7 @@ enum wait_reason {
     WAIT_RETRY = -ERR_BUSY /* a short timer; a caller may also refuse the request instead */
 };
 
-/* Does a job of core/large end this wait? */
+/* Does a job of core/available/large end this wait? */
 static inline bool wait_is_for_job(int rc)
 {
     return rc <= WAIT_OWN_COMMAND;

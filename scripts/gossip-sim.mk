@@ -1,6 +1,6 @@
 # build/gossip-sim: core/member/member*.c alone, in virtual time, at any size. It is compiled with short names,
 # so that five thousand tables of five thousand members fit into memory.
-GOSSIP_SRC := $(sort $(wildcard core/*.c) $(call folder,base core/member core/ring core/proto core/object core/pages tests/gossip) ipc/msg_codec.c ipc/msg_check.c)
+GOSSIP_SRC := $(sort $(wildcard core/*.c) $(call folder,base core/member core/ring core/proto core/available/object core/available/pages tests/gossip) ipc/msg_codec.c ipc/msg_check.c)
 GOSSIP_OBJ := $(patsubst %.c,$(BUILD)/obj-gossip/%.o,$(GOSSIP_SRC))
 
 $(BUILD)/obj-gossip/%.o: %.c $(COMPILE_AFTER) | check-headers

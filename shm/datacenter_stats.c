@@ -2,7 +2,7 @@
 #include "shm/datacenter_stats.h"
 
 #include "base/number.h"
-#include "core/coord/ship_gaps.h"
+#include "core/available/handoff/ship_gaps.h"
 #include "shm/repair_seg.h"
 #include "shm/worker_seg.h"
 

@@ -74,7 +74,7 @@ struct repair_datacenters {
     } remote[LIMIT_DATACENTERS - 1];
 };
 
-/* The members that keep tombstones from being purged (core/antientropy/census.h). */
+/* The members that keep tombstones from being purged (core/available/antientropy/census.h). */
 struct repair_holders {
     uint64_t held_ms; /* for how long some partition has been held back */
     uint32_t count;

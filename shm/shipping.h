@@ -17,12 +17,12 @@ struct shipping_row {
 
 struct shipping {
     uint64_t objects, bytes; /* the backlog of hints, those in flight included */
-    /* The shipping time (core/coord/ship_gaps.h) of the oldest write that the other data centre may lack; 0: there is none. A write whose hint was
+    /* The shipping time (core/available/handoff/ship_gaps.h) of the oldest write that the other data centre may lack; 0: there is none. A write whose hint was
      * dropped counts until anti-entropy has carried it. */
     uint64_t oldest_ms;
     /* Totals since the workers started: acknowledged objects, bytes sent, and hints dropped for hint_age or hint_bytes. */
     uint64_t shipped, shipped_bytes, dropped;
-    /* See core/coord/ship_gaps.h: the last reset, and the last gap of either kind. `topology` is summed over the workers. */
+    /* See core/available/handoff/ship_gaps.h: the last reset, and the last gap of either kind. `topology` is summed over the workers. */
     uint64_t topology, reset_us, gap_us;
     bool overflowed; /* hints were dropped, and anti-entropy has not yet carried those writes */
     bool counting; /* a worker is still counting the hints on its disk: the backlog may be larger */

@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/rand.h"
-#include "core/object/change_report.h"
+#include "core/available/object/change_report.h"
 #include "store/engine.h"
 
 enum {

@@ -9,7 +9,7 @@ struct change_log;
 
 void change_log_add(struct change_log *log, const struct position *pos);
 
-/* Append a report (core/object/change_report.h). It has the positions since `cursor` if the log covers them, and otherwise the
+/* Append a report (core/available/object/change_report.h). It has the positions since `cursor` if the log covers them, and otherwise the
  * Merkle sums. It reads no file. -ERR_NOTFOUND, -ERR_CORRUPT, -ERR_NOMEM. */
 int store_report_changes(struct store *s, uint32_t partition, struct slice cursor, struct buf *out);
 

@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/log.h"
-#include "core/object/object_lifetime.h"
+#include "core/available/object/object_lifetime.h"
 #include "store/changes.h"
 #include "store/lmdb/lmdb_cursor.h"
 #include "store/room.h"

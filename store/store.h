@@ -24,7 +24,7 @@
 #define CLOCKWISE_STORE_STORE_H
 
 #include "base/buf.h"
-#include "core/object/causal.h"
+#include "core/available/object/causal.h"
 #include "core/ring/position.h"
 #include "store/compact/compaction_conf.h"
 
@@ -128,7 +128,7 @@ int store_next_dot(struct store *s, uint32_t partition, struct dot *out);
  * restored from an old copy: it takes a new id. Returns 1 if the id changed, else 0. */
 int store_witness_dot(struct store *s, uint32_t partition, struct dot seen);
 
-/* The stored object of a key (encoded, see core/object/object.h). *out stays valid until the next call on
+/* The stored object of a key (encoded, see core/available/object/object.h). *out stays valid until the next call on
  * this store, or the next read from another. -ERR_NOTFOUND; -ERR_CORRUPT if the record failed its checksum (the vnode has then
  * reported itself and is taking a new id: until store_next_dot() stops saying -ERR_BUSY). The
  * record is removed, so that a later get says -ERR_NOTFOUND. The record's key is compared in full.
@@ -136,7 +136,7 @@ int store_witness_dot(struct store *s, uint32_t partition, struct dot seen);
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
               struct slice *out);
 
-/* The same, but for a large object in the file it returns the summary, if there is one (core/object/object_summary.h). */
+/* The same, but for a large object in the file it returns the summary, if there is one (core/available/object/object_summary.h). */
 int store_get_summary(struct store *s, uint32_t partition, const struct position *pos,
                       struct slice key, struct slice *out);
 
@@ -232,7 +232,7 @@ int store_scan_keys(struct store *s, uint32_t partition, struct position *cursor
                     void (*each)(void *arg, const struct position *pos, struct slice object),
                     void *arg);
 
-/* ---- What anti-entropy needs. See core/object/horizon.h. */
+/* ---- What anti-entropy needs. See core/available/object/horizon.h. */
 
 struct store_vnode_state {
     uint64_t id;
@@ -280,7 +280,7 @@ int store_make_vnodes(struct store *s, const uint32_t *partitions, uint32_t coun
  * there is nothing that they could lack. Otherwise they are STANDING_MISSING. */
 void store_set_founding(struct store *s, bool founding);
 
-/* The protocol version that all members speak. It decides what an expired value leaves behind (core/object/object.h),
+/* The protocol version that all members speak. It decides what an expired value leaves behind (core/available/object/object.h),
  * and whether a file may get its first sorted run. */
 void store_set_protocol(struct store *s, uint8_t protocol);
 
@@ -307,7 +307,7 @@ int store_set_standing(struct store *s, uint32_t partition, uint64_t id, uint8_t
  * but not that what is here may be purged. */
 int store_set_horizon(struct store *s, uint32_t partition, uint64_t id, uint64_t horizon_ms,
                       uint64_t late_ms);
-/* What was just stored came late (core/object/horizon.h). */
+/* What was just stored came late (core/available/object/horizon.h). */
 void store_note_late(struct store *s, uint32_t partition);
 
 /* Write the buffers of a vnode back without waiting for their age, after those that were asked for before. If that is

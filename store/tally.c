@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
-#include "core/object/object_lifetime.h"
+#include "core/available/object/object_lifetime.h"
 #include "core/protocol.h"
 #include "store/engine.h"
 #include "store/lmdb/residency.h"

@@ -5,7 +5,7 @@
 
 #include "base/buf.h"
 #include "conf/conf.h"
-#include "core/coord/coord.h"
+#include "core/available/coord/coord.h"
 #include "ipc/child.h"
 #include "ipc/loop.h"
 #include "shm/board.h"

@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/paths.h"
-#include "core/large/large.h"
+#include "core/available/large/large.h"
 #include "core/linearizable/group/group_place.h"
 #include "core/ring/pairing.h"
 #include "store/commit/commit_area.h"

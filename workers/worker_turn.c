@@ -3,7 +3,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/object/mergeable_paged.h"
+#include "core/available/object/mergeable_paged.h"
 #include "store/commit/commit_file.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/client/route.h"
@@ -342,7 +342,7 @@ static void tell_losses(struct worker *w)
     }
 }
 
-/* Horizons are wall times (core/object/horizon.h): by a clock that was wrong for a while, what is new would count as deleted. */
+/* Horizons are wall times (core/available/object/horizon.h): by a clock that was wrong for a while, what is new would count as deleted. */
 static void watch_clock(struct worker *w)
 {
     int64_t by_ms = clock_set_by_ms(&w->clock_seen);

@@ -1,5 +1,5 @@
 /* Samples what a worker's requests wait for (core/waits.h), and adds that to its shared memory. */
-#include "core/coord/coord_waits.h"
+#include "core/available/coord/coord_waits.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "workers/client/conn.h"
 #include "workers/group/group_host.h"

@@ -10,10 +10,11 @@
 #include "base/message_types.def"
 
 enum put_op {
-    PUT_SET = 0,     /* store the value */
-    PUT_DELETE = 1,  /* store a tombstone */
-    PUT_EXPIRE = 2,  /* set the expiry of the live siblings (0: PERSIST) */
-    PUT_RESTORE = 3, /* store the siblings of a backup (core/object/object_backup.h); protocol 3 */
+    PUT_SET = 0,    /* store the value */
+    PUT_DELETE = 1, /* store a tombstone */
+    PUT_EXPIRE = 2, /* set the expiry of the live siblings (0: PERSIST) */
+    PUT_RESTORE =
+        3, /* store the siblings of a backup (core/available/object/object_backup.h); protocol 3 */
     /* The value is a request of core/linearizable/data/data_request.h for the key's mergeable state. The answer's context is
      * its reply. */
     PUT_UPDATE = 4
@@ -30,7 +31,8 @@ enum put_flags {
     PUT_IF_EARLIER = 128, /* EXPIRE LT */
     PUT_WANT_CONTEXT = 256, /* answer a context (costs time; CW.* commands) */
     PUT_FULL_ANYHOW = 512,  /* the disks of all others are full as well: go by what is there */
-    PUT_READ_FIRST = 1024,  /* the coordinator reads R replicas first (core/coord/coord_rmw.h) */
+    PUT_READ_FIRST =
+        1024, /* the coordinator reads R replicas first (core/available/coord/coord_rmw.h) */
     PUT_REDIRECTED = 2048, /* a SET of a mergeable key, sent on to the coordinator of its updates */
     PUT_LAST_RESORT = 4096, /* the sender knows that the receiver is degraded */
     PUT_WITH_READS = 8192 /* the update includes reads of a client, which need their read quorum */
@@ -46,8 +48,9 @@ enum put_result_flags {
 };
 
 enum get_flags {
-    GET_ALL = 1,    /* the whole object is wanted (siblings, context), not only the winner */
-    GET_SUMMARY = 2 /* its summary will do (core/object/object_summary.h); older nodes ignore it */
+    GET_ALL = 1, /* the whole object is wanted (siblings, context), not only the winner */
+    GET_SUMMARY =
+        2 /* its summary will do (core/available/object/object_summary.h); older nodes ignore it */
 };
 
 enum merge_flags {
@@ -64,7 +67,7 @@ enum merge_flags {
 enum read_flags {
     READ_DIGEST = 1,  /* the digest alone */
     READ_DURABLE = 2, /* answered once what is told is on disk */
-    READ_DELTA = 4,   /* the object may come as a delta (core/coord/coord_delta.h) */
+    READ_DELTA = 4,   /* the object may come as a delta (core/available/coord/coord_delta.h) */
     READ_SUMMARY = 8  /* with READ_DIGEST: the values need not be verified */
 };
 

@@ -1,6 +1,6 @@
 /* Changing the ring: how one table of owners is replaced by the next while reads and writes go on.
  * Pure values and functions; what has to be sent, saved and shown is gossipd's business, what has to be
- * copied antientropyd's, and what it means for a request core/coord/coord*.c's.
+ * copied antientropyd's, and what it means for a request core/available/coord/coord*.c's.
  *
  * A change is a ring document with two tables: `owner`, in force, and `next`. A partition has an old
  * list (the walk over `owner`) and a next list (over `next`). If both have the same primaries it is
@@ -43,7 +43,7 @@
  * the next list. So where a new member is excused, every other member of the next list, new or kept, has
  * to be SURE; and those that are not are at most so many that each R still meet one that is, and that W
  * of them are (ring_change_excusable()). One that was excused comes back to a vnode that lacks what it
- * was not filled with, and is refilled like any other (core/object/horizon.h). Where too many are faulty the
+ * was not filled with, and is refilled like any other (core/available/object/horizon.h). Where too many are faulty the
  * change waits.
  *
  * One plan may replace several old primaries of a list, and these may hold the only copies of a write. So the

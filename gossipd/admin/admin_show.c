@@ -422,7 +422,7 @@ static void follow_faulty(struct gossipd *g, const struct ring_view *v, const st
         (waits ? t->member_awaited : t->member_excused)[faulty[i]]++;
 }
 
-/* Old owners that are faulty, and may be all that have something: as core/object/horizon.h counts them. */
+/* Old owners that are faulty, and may be all that have something: as core/available/object/horizon.h counts them. */
 static void follow_missed(struct gossipd *g, const struct ring_view *v, const struct ring_walk *old,
                           uint32_t p, struct transfers *t)
 {

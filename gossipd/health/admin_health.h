@@ -13,8 +13,8 @@
 #define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_H
 
 #include "base/json.h"
+#include "core/available/coord/availability.h"
 #include "core/catalog/catalog_status.h"
-#include "core/coord/availability.h"
 #include "core/ring/ring_balance.h"
 #include "gossipd/health/admin_group.h"
 #include "gossipd/health/group_mask.h"

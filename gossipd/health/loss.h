@@ -6,7 +6,7 @@
  *   LOSS_UNKNOWN     It may lack writes of any age.
  *   LOSS_EVERYTHING  It has no copy from which the database could be served.
  *
- * The sources are core/coord/ship_gaps.h, core/linearizable/group/group_watermark.h and core/linearizable/follower/group_fresh.c.
+ * The sources are core/available/handoff/ship_gaps.h, core/linearizable/group/group_watermark.h and core/linearizable/follower/group_fresh.c.
  * Each measures an age on one node's monotonic clock. The wall clock only turns the result into a date. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_LOSS_H
 #define CLOCKWISE_GOSSIPD_HEALTH_LOSS_H

@@ -1,5 +1,5 @@
 /* Names the members that have kept tombstones from being purged for longer than hint_age. Every node asks every member
- * (core/antientropy/census.h), so this node's antientropyd knows them. Runs in gossipd. */
+ * (core/available/antientropy/census.h), so this node's antientropyd knows them. Runs in gossipd. */
 #ifndef CLOCKWISE_GOSSIPD_HEALTH_TOMBSTONE_HEALTH_H
 #define CLOCKWISE_GOSSIPD_HEALTH_TOMBSTONE_HEALTH_H
 

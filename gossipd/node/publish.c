@@ -4,7 +4,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "conf/conf_sizing.h"
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "gossipd/node/gossipd.h"
 
 #include <stdio.h>

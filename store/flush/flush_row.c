@@ -5,7 +5,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
-#include "core/object/object_lifetime.h"
+#include "core/available/object/object_lifetime.h"
 #include "store/buffer/old_rows.h"
 #include "store/row/index_row.h"
 #include "store/row/merkle_leaf.h"

@@ -4,7 +4,7 @@
  * Databases of an environment (keys are compared as bytes):
  *   data     position (16)                       -> encoded objects, back to back (store/row/bucket.h)
  *   expiry   milliseconds (8, big-end), position -> nothing
- *   tombs    as expiry, of rows in which nothing is alive: their time (core/object/horizon.h)
+ *   tombs    as expiry, of rows in which nothing is alive: their time (core/available/object/horizon.h)
  *   leaves   leaf number (4, big-end)            -> see store/row/merkle_leaf.h
  *            0xff, position (16)                 -> see store/row/summary_row.h
  *   hints    target (16), position (16)          -> time (8), check (8; store/row/index_row.h)

@@ -5,7 +5,7 @@
 #ifndef CLOCKWISE_STORE_OFFLINE_OFFLINE_VNODES_H
 #define CLOCKWISE_STORE_OFFLINE_OFFLINE_VNODES_H
 
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "store/offline/offline_damage.h"
 #include "store/row/page_key.h"
 

@@ -4,7 +4,7 @@
 #include "base/bitflip.h"
 #include "base/err.h"
 #include "base/varint.h"
-#include "core/object/object_codec.h"
+#include "core/available/object/object_codec.h"
 
 enum { LENGTH_AT = 4, FIXED = 16 }; /* where an encoded object says how long it is */
 enum { CHECKSUM_AT = 8, PACKED_FIXED = 9 };

@@ -1,11 +1,11 @@
 /* What is stored under one position: encoded objects back to back, nearly always one. On disk a bucket
- * of one plain object is packed (core/object/object_pack.h). Two keys with one position are told apart by
+ * of one plain object is packed (core/available/object/object_pack.h). Two keys with one position are told apart by
  * comparing keys in full. Every object is verified before it is believed. Pure. */
 #ifndef CLOCKWISE_STORE_BUCKET_H
 #define CLOCKWISE_STORE_BUCKET_H
 
 #include "base/buf.h"
-#include "core/object/object_pack.h"
+#include "core/available/object/object_pack.h"
 #include "core/ring/position.h"
 
 /* What reads buckets: the object that was read last, which borrows from the bucket or from `room`. */

@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 
 void index_times_add(struct index_times *t, const struct object *o)
 {

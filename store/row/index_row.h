@@ -5,7 +5,7 @@
 #define CLOCKWISE_STORE_INDEX_ROW_H
 
 #include "base/slice.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "core/ring/position.h"
 
 enum {

@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
-#include "core/antientropy/exchange.h"
+#include "core/available/antientropy/exchange.h"
 
 uint64_t merkle_leaf_mix(const struct position *pos, uint64_t digest)
 {

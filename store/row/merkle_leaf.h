@@ -19,7 +19,7 @@ uint64_t merkle_leaf_mix(const struct position *pos, uint64_t digest);
 uint32_t merkle_leaf_index(const struct position *pos, unsigned q_bits, unsigned leaf_bits);
 
 /* Leaf bits for so many keys, given what they are now: only ever more. Exchanges ask for the nodes of each fourth depth
- * (core/antientropy/exchange.h). Leaves that lie between two of them would be of no use below the upper one: all of its rows would
+ * (core/available/antientropy/exchange.h). Leaves that lie between two of them would be of no use below the upper one: all of its rows would
  * be read instead. */
 unsigned merkle_leaf_bits(uint64_t keys, unsigned now);
 

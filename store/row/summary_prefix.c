@@ -1,7 +1,7 @@
 /* Summaries from the first bytes of a bucket. See summary_prefix.h. */
 #include "store/row/summary_prefix.h"
 
-#include "core/object/mergeable.h"
+#include "core/available/object/mergeable.h"
 
 _Static_assert(OBJECT_SUMMARY_MAX <= OBJECT_PACK_ROOM, "a reader has room for a summary");
 

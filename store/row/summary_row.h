@@ -1,4 +1,4 @@
-/* The summary (core/object/object_summary.h) of a bucket that has pages of its own. Pure.
+/* The summary (core/available/object/object_summary.h) of a bucket that has pages of its own. Pure.
  *
  *   0xff position(16) -> length of the stored bucket (4, little-endian), summary
  *
@@ -7,7 +7,7 @@
 #ifndef CLOCKWISE_STORE_ROW_SUMMARY_ROW_H
 #define CLOCKWISE_STORE_ROW_SUMMARY_ROW_H
 
-#include "core/object/object_summary.h"
+#include "core/available/object/object_summary.h"
 #include "store/row/bucket.h"
 
 enum {

@@ -3,7 +3,7 @@
 
 #include "base/err.h"
 #include "base/search.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 
 #include <stdlib.h>
 

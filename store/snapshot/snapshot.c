@@ -6,7 +6,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/number.h"
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "store/fs/file.h"
 #include "store/fs/suspect.h"
 #include "store/row/bucket.h"

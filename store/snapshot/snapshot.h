@@ -5,7 +5,7 @@
 #ifndef CLOCKWISE_STORE_SNAPSHOT_H
 #define CLOCKWISE_STORE_SNAPSHOT_H
 
-#include "core/antientropy/exchange.h"
+#include "core/available/antientropy/exchange.h"
 #include "store/row/page_key.h"
 #include "store/snapshot/overlay.h"
 

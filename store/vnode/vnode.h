@@ -14,7 +14,7 @@
  *   0   4  format             4   4  q_bits        8   4  partition     12  4  leaf_bits
  *   16  8  vnode id           24  8  reserved: dot numbers up to this may be in use
  *   32  8  inode of data.mdb  40  8  its birth time, ns
- *   48  8  horizon, ms        56  4  standing (core/object/horizon.h)
+ *   48  8  horizon, ms        56  4  standing (core/available/object/horizon.h)
  *   60  4  rows that the indexes by time should have, and one, modulo 2^32; 0: not counted yet. Builds that do not
  *          count leave it as it is: then the indexes are made anew once
  *   64  8  hash64 of bytes 0..63
@@ -39,7 +39,7 @@
 #ifndef CLOCKWISE_STORE_VNODE_H
 #define CLOCKWISE_STORE_VNODE_H
 
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "store/buffer/page_buffer.h"
 #include "store/compact/compaction.h"
 #include "store/fs/commits.h"

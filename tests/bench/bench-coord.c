@@ -6,7 +6,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/coord/coord.h"
+#include "core/available/coord/coord.h"
 
 #define KEYS  20000
 #define BATCH 32

@@ -8,7 +8,7 @@
 #include "base/hist.h"
 #include "base/log.h"
 #include "base/rand.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "store/fs/file.h"
 #include "store/lmdb/lmdb_env.h"
 #include "store/store.h"

@@ -27,7 +27,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "core/protocol.h"
 #include "store/fs/data_loss.h"
 #include "store/fs/file.h"

@@ -13,7 +13,7 @@
  *   position   a request to the dead committer counts as synced */
 #include "base/clock.h"
 #include "base/log.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "core/protocol.h"
 #include "store/journal/journal_file.h"
 #include "store/journal/journal_member.h"

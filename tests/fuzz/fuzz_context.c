@@ -6,7 +6,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -6,9 +6,9 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/rand.h"
-#include "core/object/mergeable_resolve.h"
-#include "core/object/object_patch.h"
-#include "core/pages/page_diff.h"
+#include "core/available/object/mergeable_resolve.h"
+#include "core/available/object/object_patch.h"
+#include "core/available/pages/page_diff.h"
 
 enum { PAGES = 256, MEMBERS = 8, PENDING = 3, STEPS = 16 };
 

@@ -4,8 +4,8 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/large/large.h"
-#include "core/object/object_mergeable.h"
+#include "core/available/large/large.h"
+#include "core/available/object/object_mergeable.h"
 
 #define CACHED_US MS(50) /* after a miss */
 

@@ -3,7 +3,7 @@
 #ifndef CLOCKWISE_TESTS_SIM_PAGES_H
 #define CLOCKWISE_TESTS_SIM_PAGES_H
 
-#include "core/pages/page.h"
+#include "core/available/pages/page.h"
 #include "tests/sim/sim.h"
 
 /* As the images of struct disk. The last one is always empty. */

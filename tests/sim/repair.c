@@ -1,12 +1,12 @@
 /* antientropyd of each node: it has partitions compared, keeps agreements, moves horizons on, purges,
- * refills, and lets surplus vnodes go. The protocol is the real one (core/antientropy/exchange.h, core/object/horizon.h,
- * core/antientropy/coord_repair.h), and so is the policy between data centres (core/antientropy/remote.h). */
+ * refills, and lets surplus vnodes go. The protocol is the real one (core/available/antientropy/exchange.h, core/available/object/horizon.h,
+ * core/available/antientropy/coord_repair.h), and so is the policy between data centres (core/available/antientropy/remote.h). */
 #define RANDOM_STREAM RANDOM_REPAIR
 #include "tests/sim/repair.h"
 
 #include "base/err.h"
-#include "core/antientropy/purge_guard.h"
-#include "core/large/large.h"
+#include "core/available/antientropy/purge_guard.h"
+#include "core/available/large/large.h"
 #include "tests/sim/message_names.h"
 
 #include <stdlib.h>

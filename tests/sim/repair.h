@@ -2,11 +2,11 @@
 #ifndef CLOCKWISE_TESTS_SIM_REPAIR_H
 #define CLOCKWISE_TESTS_SIM_REPAIR_H
 
-#include "core/antientropy/census.h"
-#include "core/antientropy/coord_repair.h"
-#include "core/antientropy/exchange.h"
-#include "core/antientropy/remote.h"
-#include "core/object/horizon.h"
+#include "core/available/antientropy/census.h"
+#include "core/available/antientropy/coord_repair.h"
+#include "core/available/antientropy/exchange.h"
+#include "core/available/antientropy/remote.h"
+#include "core/available/object/horizon.h"
 #include "tests/sim/sim.h"
 
 /* Exchanges of a node at a time, and of them begun by it: as many with local peers as with remote ones. */

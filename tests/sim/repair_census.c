@@ -1,4 +1,4 @@
-/* The census of each node's antientropyd (core/antientropy/census.h). Its messages are late, and lost in cuts. */
+/* The census of each node's antientropyd (core/available/antientropy/census.h). Its messages are late, and lost in cuts. */
 #define RANDOM_STREAM RANDOM_REPAIR
 #include "tests/sim/repair.h"
 

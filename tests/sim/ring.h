@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_TESTS_SIM_RING_H
 #define CLOCKWISE_TESTS_SIM_RING_H
 
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "core/ring/ring_change.h"
 #include "tests/sim/sim.h"
 

@@ -6,9 +6,9 @@
  *   disk.c    what store.h promises, and what a crash, a lost disk or a backup leaves of it
  *   pages.c   the pages of large collections on those disks (pages.h)
  *   cold.c    pages that are not in memory
- *   node.c    nodes and workers: the host of core/coord/coord.h and core/coord/handoff.h
+ *   node.c    nodes and workers: the host of core/available/coord/coord.h and core/available/handoff/handoff.h
  *   client.c  clients: plain, with contexts, sessions, shopping carts
- *   repair.c  antientropyd of each node: the host of core/antientropy/exchange.h and core/object/horizon.h
+ *   repair.c  antientropyd of each node: the host of core/available/antientropy/exchange.h and core/available/object/horizon.h
  *   repair_net.c, repair_disk.c, repair_check.c  its connections, what it sees of the disk, what must hold
  *   oracle.c  what causality permits, from explicit sets of writes; the checkers
  *   receipt.c receipts as rows of the disks, and what must hold of retries that come late
@@ -33,9 +33,9 @@
 
 #include "base/buf.h"
 #include "base/rand.h"
-#include "core/coord/coord.h"
-#include "core/coord/handoff.h"
-#include "core/object/object.h"
+#include "core/available/coord/coord.h"
+#include "core/available/handoff/handoff.h"
+#include "core/available/object/object.h"
 #include "core/planted.h"
 #include "core/proto/msg.h"
 #include "tests/raft/streams.h"

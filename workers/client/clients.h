@@ -4,9 +4,9 @@
 #define CLOCKWISE_WORKERS_CLIENTS_H
 
 #include "base/log.h"
+#include "core/available/object/object.h"
 #include "core/linearizable/data/data_timing.h"
 #include "core/linearizable/group/group_table.h"
-#include "core/object/object.h"
 #include "ipc/loop.h"
 #include "ipc/wire.h"
 #include "workers/acl/acl.h"

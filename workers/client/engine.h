@@ -4,9 +4,9 @@
 #ifndef CLOCKWISE_WORKERS_ENGINE_H
 #define CLOCKWISE_WORKERS_ENGINE_H
 
+#include "core/available/coord/coord.h"
 #include "core/catalog/catalog_order.h"
 #include "core/catalog/catalog_sync.h"
-#include "core/coord/coord.h"
 #include "core/linearizable/group/group_set.h"
 #include "core/linearizable/shard/shard_client.h"
 #include "core/proto/msg.h"
@@ -93,7 +93,7 @@ struct engine_scan {
     uint8_t type;             /* enum mergeable_type: keys of this type alone; 0: all */
 
     /* For a backup: ask `member`, whether it is a replica or not. The answer's object is a page
-     * (core/object/object_backup.h) from `from` to the end of the partition at most. */
+     * (core/available/object/object_backup.h) from `from` to the end of the partition at most. */
     bool objects;
     uint16_t member;
 };

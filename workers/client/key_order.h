@@ -9,7 +9,7 @@
  * writes of a long pipeline are made durable together, however many reads are between them. Its turn
  * comes at the end of the turn of the loop in which the last request before it has been answered.
  *
- * A write that depends on the old value waits for a read at its coordinator (core/coord/coord_rmw.h), where others could
+ * A write that depends on the old value waits for a read at its coordinator (core/available/coord/coord_rmw.h), where others could
  * overtake it. So it runs alone, or in a batch with the requests behind it (update_batch.h).
  *
  * Connections that update the same key also share batches. Such an update counts as running for its connection, and waits for
@@ -93,7 +93,7 @@ int key_order_put(const struct call *call, struct pending *p, uint64_t token,
 int key_order_update(const struct call *call, struct pending *p, uint64_t token,
                      const struct msg_PUT *put);
 
-/* Continue a read with a query (core/coord/coord_query.h), at the end of the turn. Call it in p->answer, which later gets that
+/* Continue a read with a query (core/available/coord/coord_query.h), at the end of the turn. Call it in p->answer, which later gets that
  * answer too. `object` and `request` must last until then. 0 or -ERR_NOMEM.
  *
  * The replica uses its newest state, so the query precedes all that waits for its key. If the last answer was that of another key,

@@ -9,7 +9,7 @@
 
 #include "base/prefetch.h"
 #include "base/resp_reply.h"
-#include "core/coord/coord.h"
+#include "core/available/coord/coord.h"
 #include "core/linearizable/group/group_place.h"
 
 #define PENDING_TEXT   64

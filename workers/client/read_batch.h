@@ -12,7 +12,7 @@
 #ifndef CLOCKWISE_WORKERS_READ_BATCH_H
 #define CLOCKWISE_WORKERS_READ_BATCH_H
 
-#include "core/coord/coord.h"
+#include "core/available/coord/coord.h"
 
 #define READ_BATCH_KEYS      256  /* in one batch */
 #define READ_BATCH_IN_FLIGHT 8192 /* keys in all batches of a worker; likewise in all its shares */

@@ -3,7 +3,7 @@
 #ifndef CLOCKWISE_WORKERS_READ_SHARE_H
 #define CLOCKWISE_WORKERS_READ_SHARE_H
 
-#include "core/coord/coord.h"
+#include "core/available/coord/coord.h"
 
 /* The objects of a share may have so many bytes on average. For larger ones, copying outweighs what a batch saves. */
 #define READ_SHARE_OBJECT_BYTES 2048

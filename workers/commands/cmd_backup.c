@@ -1,11 +1,11 @@
 /* CW.BACKUP and CW.RESTORE: the server's side of `clockwise backup` and `clockwise restore`. Runs in workers.
  * docs/internals/backup-format.md lists the subcommands and their replies. */
 #include "base/err.h"
+#include "core/available/object/change_report.h"
+#include "core/available/object/object_backup.h"
+#include "core/available/pages/page.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_place.h"
-#include "core/object/change_report.h"
-#include "core/object/object_backup.h"
-#include "core/pages/page.h"
 #include "core/protocol.h"
 #include "workers/catalog/scripts.h"
 #include "workers/commands/cmd.h"
@@ -427,7 +427,7 @@ static enum call_result update_collection(struct call *call)
     return allowed ? write_as(call, 2, command_find(call->argv[2])) : call_syntax_error(call);
 }
 
-/* The key's coordinator parses INSERT (core/update/update.c). */
+/* The key's coordinator parses INSERT (core/available/update/update.c). */
 static enum call_result insert_members(struct call *call)
 {
     if (call->engine->protocol < PROTOCOL_PAGED_COLLECTIONS)

@@ -1,7 +1,7 @@
 /* Commands that show versions: CW.GET, CW.PUT, CW.DEL, CW.HELP. Runs in workers. */
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/object/object_mergeable.h"
+#include "core/available/object/object_mergeable.h"
 #include "workers/commands/cmd.h"
 #include "workers/commands/expiry.h"
 

@@ -6,7 +6,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 
 #include <stdio.h>
 

@@ -1,5 +1,5 @@
 /* Commands on counters, hashes, sets and sorted sets in the available database. A write runs at the key's
- * coordinator. Reads are in cmd_mergeable_read.c. Both run core/update. */
+ * coordinator. Reads are in cmd_mergeable_read.c. Both run core/available/update. */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/varint.h"

@@ -1,15 +1,15 @@
 /* Reads of hashes, sets and sorted sets in the available database. A read fetches the objects of its keys with a quorum. Then:
  *
  *   no key is paged         it runs here
- *   its only key is paged   a replica runs it (core/coord/coord_query.h)
+ *   its only key is paged   a replica runs it (core/available/coord/coord_query.h)
  *   otherwise               it copies members from the replicas, and runs here (combine.h)
  *
  * p->index is a struct read and then the request. p->parts has the objects that were found. */
 #include "base/err.h"
+#include "core/available/object/object_mergeable.h"
+#include "core/available/update/update.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/object/object_mergeable.h"
-#include "core/update/update.h"
 #include "workers/commands/cmd.h"
 #include "workers/commands/combine.h"
 #include "workers/database/database.h"

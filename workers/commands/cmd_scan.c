@@ -3,9 +3,9 @@
 #include "workers/commands/cmd.h"
 
 #include "base/err.h"
+#include "core/available/object/mergeable.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_scan.h"
-#include "core/object/mergeable.h"
 #include "workers/client/key_walk.h"
 #include "workers/client/route.h"
 #include "workers/database/database.h"

@@ -5,11 +5,11 @@
 #include "base/err.h"
 #include "base/fiber.h"
 #include "base/number.h"
+#include "core/available/object/object_mergeable.h"
+#include "core/available/update/update.h"
 #include "core/command/command_table.h"
 #include "core/linearizable/collection/item.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/object/object_mergeable.h"
-#include "core/update/update.h"
 #include "ipc/resp_split.h"
 
 #include <stdlib.h>

@@ -10,7 +10,7 @@
 #define CLOCKWISE_WORKERS_COMMANDS_COMBINE_H
 
 #include "base/resp_reply.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 
 /* The members that one read of several keys may copy. Their bytes are bounded by LIMIT_DATA_READ. */
 #define COMBINE_MEMBERS (16 * (uint64_t)LIMIT_MERGEABLE_CELLS)

@@ -1,4 +1,4 @@
-/* Requests that a coordinator of the available database executes (core/update). Used by workers; nothing blocks. */
+/* Requests that a coordinator of the available database executes (core/available/update). Used by workers; nothing blocks. */
 #ifndef CLOCKWISE_WORKERS_DATABASE_DATABASE_UPDATE_H
 #define CLOCKWISE_WORKERS_DATABASE_DATABASE_UPDATE_H
 

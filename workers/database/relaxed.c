@@ -1,8 +1,8 @@
 /* The setting `relaxed`. See relaxed.h. Only the client's worker checks it. */
 #include "workers/database/relaxed.h"
 
+#include "core/available/update/update.h"
 #include "core/protocol.h"
-#include "core/update/update.h"
 #include "workers/database/database.h"
 #include "workers/script/script_update.h"
 

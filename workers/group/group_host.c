@@ -9,11 +9,11 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/large/large.h"
+#include "core/available/large/large.h"
+#include "core/available/update/update.h"
 #include "core/linearizable/data/data_txn.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_name.h"
-#include "core/update/update.h"
 #include "ipc/recover_request.h"
 #include "store/group/group_store.h"
 #include "store/lmdb/read_pool.h"
@@ -35,7 +35,7 @@
 #define SLICE_US     250
 #define SLICE_FACTOR 4
 
-/* The busy script runners of the available database. Long scripts take at most 8 (core/large), so that short ones find one. */
+/* The busy script runners of the available database. Long scripts take at most 8 (core/available/large), so that short ones find one. */
 #define UPDATE_RUNNERS 12
 
 /* A read that finds the read pool full is repeated after this time. */

@@ -1,5 +1,5 @@
 /* Messages that have arrived together, decoded together: so the keys of all are known before the first is dealt with. */
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "workers/link/link_impl.h"
 
 /* Which key does its receiver look up? */

@@ -7,7 +7,7 @@
 #include "base/glob.h"
 #include "base/number.h"
 #include "base/varint.h"
-#include "core/object/object_summary.h"
+#include "core/available/object/object_summary.h"
 #include "core/protocol.h"
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"

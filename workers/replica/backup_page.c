@@ -3,9 +3,9 @@
 
 #include "base/err.h"
 #include "base/number.h"
-#include "core/large/large.h"
-#include "core/object/change_report.h"
-#include "core/object/object_backup.h"
+#include "core/available/large/large.h"
+#include "core/available/object/change_report.h"
+#include "core/available/object/object_backup.h"
 #include "store/changes.h"
 #include "store/lmdb/residency.h"
 #include "store/pages.h"

@@ -5,7 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/coord/coord_event.h"
+#include "core/available/coord/coord_event.h"
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
 #include "store/pages.h"
@@ -163,7 +163,7 @@ static void host_reply(void *arg, uint64_t token, const struct coord_reply *repl
 /* An event of the core and the counter of the same meaning have one name. */
 static const enum counter event_counter[] = {
 #define X(name, counter, text) [COORD_##name] = CTR_##counter,
-#include "core/coord/coord_event.def"
+#include "core/available/coord/coord_event.def"
 #undef X
 };
 

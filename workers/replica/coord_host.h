@@ -1,8 +1,8 @@
-/* Binds the pure coordination of core/coord/coord.h to this worker's store and links. */
+/* Binds the pure coordination of core/available/coord/coord.h to this worker's store and links. */
 #ifndef CLOCKWISE_WORKERS_COORD_HOST_H
 #define CLOCKWISE_WORKERS_COORD_HOST_H
 
-#include "core/coord/coord.h"
+#include "core/available/coord/coord.h"
 
 struct worker;
 

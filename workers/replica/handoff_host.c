@@ -1,4 +1,4 @@
-/* Hinted handoff in a worker: what core/coord/handoff.c asks for, done with the store and the links; the
+/* Hinted handoff in a worker: what core/available/handoff/handoff.c asks for, done with the store and the links; the
  * count of hints, their caps and their age. Runs in a worker; adds no rule of delivery of its own. */
 #include "workers/replica/handoff_host.h"
 
@@ -7,9 +7,9 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "base/rand.h"
-#include "core/coord/coord_delta.h"
-#include "core/coord/handoff.h"
-#include "core/object/object.h"
+#include "core/available/coord/coord_delta.h"
+#include "core/available/handoff/handoff.h"
+#include "core/available/object/object.h"
 #include "core/ring/datacenter.h"
 #include "shm/pace.h"
 #include "store/lmdb/residency.h"

@@ -1,4 +1,4 @@
-/* Binds the hinted handoff of core/coord/handoff.h to this worker's store and links, and keeps hints
+/* Binds the hinted handoff of core/available/handoff/handoff.h to this worker's store and links, and keeps hints
  * within their caps. Everything is called from the worker's one thread and nothing blocks.
  *
  * After a start the hints on disk are counted first, a bounded piece in each turn; deliveries begin
@@ -22,7 +22,7 @@ void handoff_host_view(struct worker *w);
 /* The configuration has been reloaded. */
 void handoff_host_reload(struct worker *w);
 
-/* Keep a hint; as in core/coord/coord.h. -ERR_LIMIT: the target's cap is reached, nothing is kept. */
+/* Keep a hint; as in core/available/coord/coord.h. -ERR_LIMIT: the target's cap is reached, nothing is kept. */
 int handoff_host_add(struct worker *w, uint32_t partition, const struct node_id *target,
                      const struct position *pos, uint64_t *lsn);
 

@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "core/coord/handoff.h"
+#include "core/available/handoff/handoff.h"
 #include "core/ring/datacenter.h"
 
 #include <string.h>

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_WORKERS_REPLICA_HINT_TARGETS_H
 #define CLOCKWISE_WORKERS_REPLICA_HINT_TARGETS_H
 
-#include "core/coord/handoff.h"
+#include "core/available/handoff/handoff.h"
 #include "core/ring/datacenter.h"
 #include "workers/replica/hint_table.h"
 #include "workers/worker.h"

@@ -1,4 +1,4 @@
-/* Serves antientropyd. See repair_host.h. Runs in a worker; the rules are in core/antientropy/coord_repair.h and
+/* Serves antientropyd. See repair_host.h. Runs in a worker; the rules are in core/available/antientropy/coord_repair.h and
  * in the store. */
 #include "workers/replica/repair_host.h"
 
@@ -7,9 +7,9 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
-#include "core/antientropy/coord_repair.h"
-#include "core/antientropy/exchange.h"
-#include "core/large/large.h"
+#include "core/available/antientropy/coord_repair.h"
+#include "core/available/antientropy/exchange.h"
+#include "core/available/large/large.h"
 #include "ipc/accept.h"
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"

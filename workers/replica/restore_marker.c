@@ -2,8 +2,8 @@
 #include "workers/replica/restore_marker.h"
 
 #include "base/err.h"
-#include "core/object/horizon.h"
-#include "core/object/object_backup.h"
+#include "core/available/object/horizon.h"
+#include "core/available/object/object_backup.h"
 #include "workers/replica/cold_job.h"
 #include "workers/worker.h"
 

@@ -2,8 +2,8 @@
 #include "workers/replica/root_check.h"
 
 #include "base/err.h"
-#include "core/large/large.h"
-#include "core/object/object_mergeable.h"
+#include "core/available/large/large.h"
+#include "core/available/object/object_mergeable.h"
 #include "store/pages.h"
 #include "workers/replica/cold_job.h"
 #include "workers/worker.h"

@@ -3,8 +3,8 @@
 #ifndef CLOCKWISE_WORKERS_SHIP_BACKLOG_H
 #define CLOCKWISE_WORKERS_SHIP_BACKLOG_H
 
-#include "core/coord/handoff.h"
-#include "core/coord/ship_gaps.h"
+#include "core/available/handoff/handoff.h"
+#include "core/available/handoff/ship_gaps.h"
 #include "workers/replica/hint_table.h"
 
 struct worker;

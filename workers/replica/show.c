@@ -2,7 +2,7 @@
 #include "workers/replica/show.h"
 
 #include "base/err.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "store/lmdb/residency.h"
 #include "workers/replica/handoff_host.h"
 

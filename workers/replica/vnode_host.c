@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/search.h"
-#include "core/antientropy/remote.h"
+#include "core/available/antientropy/remote.h"
 #include "store/fs/data_loss.h"
 #include "store/store.h"
 #include "workers/replica/handoff_host.h"

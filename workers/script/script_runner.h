@@ -46,7 +46,7 @@ int script_runner_pause(struct script_runner *r);
 int script_runner_suspend(struct script_runner *r);
 uint64_t script_runner_due_ms(const struct script_runner *r);
 
-/* Run a script of the available database (core/update/update.h) to its end, on the caller's stack. The runner must be idle. */
+/* Run a script of the available database (core/available/update/update.h) to its end, on the caller's stack. The runner must be idle. */
 void script_runner_run_update(struct script_runner *r, struct update_script *script);
 
 /* The callback `execution_ns`, for requests with or without a runner. */

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_WORKERS_SCRIPT_SCRIPT_UPDATE_H
 #define CLOCKWISE_WORKERS_SCRIPT_SCRIPT_UPDATE_H
 
-#include "core/update/update.h"
+#include "core/available/update/update.h"
 #include "workers/client/call.h"
 
 #define SCRIPT_UPDATE_FAILURE 192

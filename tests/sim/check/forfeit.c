@@ -2,8 +2,8 @@
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
-#include "core/object/hlc.h"
-#include "core/object/object_codec.h"
+#include "core/available/object/hlc.h"
+#include "core/available/object/object_codec.h"
 #include "tests/sim/excuse.h"
 
 enum { SKEW_MS = 1000 }; /* of a clock that is right */

@@ -4,8 +4,8 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/hashmap.h"
-#include "core/object/object_codec.h"
-#include "core/object/receipt.h"
+#include "core/available/object/object_codec.h"
+#include "core/available/object/receipt.h"
 
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
  * id) and each dot by the write it was issued for. What a dot supersedes is an explicit set: for a
  * write with a context the dots that its client had really seen, for one without the dots that the
  * coordinator held. It is compared with what objects and contexts claim. */
-#include "core/object/object_codec.h"
+#include "core/available/object/object_codec.h"
 #include "tests/sim/sim.h"
 
 #include "base/check.h"

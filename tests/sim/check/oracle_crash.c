@@ -1,5 +1,5 @@
 /* Tells the oracle what a node has forgotten in a crash. */
-#include "core/object/object_codec.h"
+#include "core/available/object/object_codec.h"
 #include "tests/sim/sim.h"
 
 void oracle_worker_gone(struct sim *s, const struct worker *w)

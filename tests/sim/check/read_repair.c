@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/coord/coord_delta.h"
+#include "core/available/coord/coord_delta.h"
 #include "tests/sim/excuse.h"
 #include "tests/sim/pages.h"
 

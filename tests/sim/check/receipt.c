@@ -1,5 +1,5 @@
-/* What must hold of receipts (core/object/receipt.h). On the disks they are rows like those of keys. */
-#include "core/object/object_patch.h"
+/* What must hold of receipts (core/available/object/receipt.h). On the disks they are rows like those of keys. */
+#include "core/available/object/object_patch.h"
 #include "tests/sim/sim.h"
 
 #include "base/check.h"

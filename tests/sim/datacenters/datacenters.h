@@ -13,7 +13,7 @@
 #ifndef CLOCKWISE_TESTS_SIM_DATACENTERS_DATACENTERS_H
 #define CLOCKWISE_TESTS_SIM_DATACENTERS_DATACENTERS_H
 
-#include "core/coord/ship_gaps.h"
+#include "core/available/handoff/ship_gaps.h"
 #include "core/ring/datacenter.h"
 #include "tests/sim/repair.h"
 

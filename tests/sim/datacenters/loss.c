@@ -3,8 +3,8 @@
 #include "tests/sim/datacenters/datacenters.h"
 
 #include "base/number.h"
-#include "core/antientropy/remote_gaps.h"
-#include "core/coord/handoff.h"
+#include "core/available/antientropy/remote_gaps.h"
+#include "core/available/handoff/handoff.h"
 
 static struct ship_gaps *gaps_of(const struct worker *w, unsigned dc)
 {

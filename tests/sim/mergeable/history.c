@@ -3,8 +3,8 @@
 #include "tests/sim/mergeable/mergeable.h"
 
 #include "base/check.h"
-#include "core/object/object_codec.h"
-#include "core/object/object_patch.h"
+#include "core/available/object/object_codec.h"
+#include "core/available/object/object_patch.h"
 #include "tests/sim/excuse.h"
 #include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/watch.h"

@@ -4,7 +4,7 @@
 #ifndef CLOCKWISE_TESTS_SIM_MERGEABLE_MODEL_H
 #define CLOCKWISE_TESTS_SIM_MERGEABLE_MODEL_H
 
-#include "core/object/mergeable.h"
+#include "core/available/object/mergeable.h"
 #include "tests/sim/sim.h"
 
 enum { MODEL_MEMBERS = 24, MODEL_COMMANDS = 3, MODEL_TEXT = 512 };

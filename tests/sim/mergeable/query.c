@@ -3,9 +3,9 @@
 #include "tests/sim/mergeable/mergeable.h"
 
 #include "base/err.h"
-#include "core/coord/coord_query.h"
+#include "core/available/coord/coord_query.h"
+#include "core/available/object/object_mergeable.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/object/object_mergeable.h"
 #include "tests/sim/datacenters/datacenters.h"
 #include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/watch.h"

@@ -3,9 +3,9 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/available/update/update.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_script.h"
-#include "core/update/update.h"
 #include "tests/sim/commands.h"
 #include "tests/sim/mergeable/model.h"
 #include "tests/sim/pages.h"

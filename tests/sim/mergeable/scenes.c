@@ -4,7 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/large/large.h"
+#include "core/available/large/large.h"
 #include "core/protocol.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"

@@ -1,10 +1,10 @@
 /* The linker sends the calls that begin a write here (scripts/sim.mk). See watch.h. */
 #include "tests/sim/mergeable/watch.h"
 
-#include "core/coord/coord_impl.h"
-#include "core/large/large_command.h"
-#include "core/large/large_impl.h"
-#include "core/update/update.h"
+#include "core/available/coord/coord_impl.h"
+#include "core/available/large/large_command.h"
+#include "core/available/large/large_impl.h"
+#include "core/available/update/update.h"
 
 // NOLINTBEGIN(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)
 __typeof__(coord_put_here) __real_coord_put_here, __wrap_coord_put_here;

@@ -3,8 +3,8 @@
 #ifndef CLOCKWISE_TESTS_SIM_MERGEABLE_WATCH_H
 #define CLOCKWISE_TESTS_SIM_MERGEABLE_WATCH_H
 
-#include "core/object/mergeable.h"
-#include "core/object/object.h"
+#include "core/available/object/mergeable.h"
+#include "core/available/object/object.h"
 #include "core/proto/msg.h"
 #include "core/ring/position.h"
 

@@ -4,10 +4,10 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/available/object/mergeable_impl.h"
+#include "core/available/object/mergeable_resolve.h"
+#include "core/available/object/object_mergeable.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/object/mergeable_impl.h"
-#include "core/object/mergeable_resolve.h"
-#include "core/object/object_mergeable.h"
 #include "core/protocol.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"

@@ -1,5 +1,5 @@
 /* The census of four nodes. The tests look at partition 0, whose only fallback is node 3, as node 0 sees it. */
-#include "core/antientropy/census.h"
+#include "core/available/antientropy/census.h"
 
 #include "base/err.h"
 

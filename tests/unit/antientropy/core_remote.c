@@ -1,6 +1,6 @@
 /* Anti-entropy between data centres: what counts, when a vnode is done, and who goes first. All trees are equal, so an
  * exchange is one OPEN and its answer. The tests look at partition 0, whose primaries are a data centre's first three nodes. */
-#include "core/antientropy/remote.h"
+#include "core/available/antientropy/remote.h"
 
 #include "base/err.h"
 

@@ -1,5 +1,5 @@
-/* Objects of database 0 through a backup and back (core/object/object_backup.h). */
-#include "core/object/object_backup.h"
+/* Objects of database 0 through a backup and back (core/available/object/object_backup.h). */
+#include "core/available/object/object_backup.h"
 
 #include "base/err.h"
 #include "tests/unit/kit/object_kit.h"

@@ -1,4 +1,4 @@
-/* core/coord when pages leave memory in the middle of a request, or cannot be read. */
+/* core/available/coord when pages leave memory in the middle of a request, or cannot be read. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -6,8 +6,8 @@
 #include <cmocka.h>
 
 #define KIT_HOLD_BYTES 4096
-#include "core/coord/coord_waits.h"
-#include "core/object/receipt.h"
+#include "core/available/coord/coord_waits.h"
+#include "core/available/object/receipt.h"
 #include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
 

@@ -1,4 +1,4 @@
-/* core/coord with two data centres of three nodes. Each is a kit, in which members 3 to 5 stand for the other's nodes. */
+/* core/available/coord with two data centres of three nodes. Each is a kit, in which members 3 to 5 stand for the other's nodes. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,6 +1,6 @@
 /* The deadlines of the table of requests. */
 #include "base/rand.h"
-#include "core/coord/coord_impl.h"
+#include "core/available/coord/coord_impl.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -8,8 +8,8 @@
 
 #include "base/rand.h"
 #include "base/varint.h"
-#include "core/coord/coord_delta.h"
-#include "core/coord/delta.h"
+#include "core/available/coord/coord_delta.h"
+#include "core/available/coord/delta.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"

@@ -1,6 +1,6 @@
 /* Shipping to other data centres, against a host made of arrays. Members 0 and 1 are local, 2 to 4 are in the data centre
  * WEST, and 5 is in NORTH. */
-#include "core/coord/handoff.h"
+#include "core/available/handoff/handoff.h"
 
 #include "base/err.h"
 #include "base/rand.h"

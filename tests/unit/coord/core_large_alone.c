@@ -1,4 +1,4 @@
-/* core/large without a coordinator: the Makefile links no object of core/coord. Two replicas hold one set. */
+/* core/available/large without a coordinator: the Makefile links no object of core/available/coord. Two replicas hold one set. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -7,8 +7,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "core/large/large_command.h"
-#include "core/large/large_impl.h"
+#include "core/available/large/large_command.h"
+#include "core/available/large/large_impl.h"
 #include "core/linearizable/data/data_request.h"
 #include "tests/messages.h"
 

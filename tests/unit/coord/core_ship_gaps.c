@@ -7,7 +7,7 @@
 
 #include <cmocka.h>
 
-#include "core/coord/ship_gaps.h"
+#include "core/available/handoff/ship_gaps.h"
 
 static struct ring_view view = {.epoch = 1, .member_count = 2, .remote_datacenters = 1};
 

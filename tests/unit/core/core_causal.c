@@ -1,5 +1,5 @@
 /* Contexts against a model that keeps explicit sets of dots, and their texts against damage. */
-#include "core/object/causal.h"
+#include "core/available/object/causal.h"
 
 #include "base/base64url.h"
 #include "base/err.h"

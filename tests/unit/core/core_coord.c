@@ -1,4 +1,4 @@
-/* core/coord: requests, replicas, forwards, failures, over fake stores and a bag of messages. The
+/* core/available/coord: requests, replicas, forwards, failures, over fake stores and a bag of messages. The
  * random runs are in core_coord_random.c. */
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,4 +1,4 @@
-/* core/coord with workers that others take for gone: a node that is there all the same, a sibling whose
+/* core/available/coord with workers that others take for gone: a node that is there all the same, a sibling whose
  * successor is awaited. */
 #include <setjmp.h>
 #include <stdarg.h>

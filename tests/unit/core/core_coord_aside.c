@@ -1,4 +1,4 @@
-/* core/coord with values that count as deleted where they come to: they are set aside for people to look at. */
+/* core/available/coord with values that count as deleted where they come to: they are set aside for people to look at. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

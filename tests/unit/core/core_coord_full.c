@@ -1,4 +1,4 @@
-/* core/coord where disks are full: what a replica has refused it does not know, so it is not to judge what there is to
+/* core/available/coord where disks are full: what a replica has refused it does not know, so it is not to judge what there is to
  * delete. */
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,4 +1,4 @@
-/* core/coord: a write that others have been heard for is coordinated by somebody who knows what they said. */
+/* core/available/coord: a write that others have been heard for is coordinated by somebody who knows what they said. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,4 @@
-/* core/coord: siblings that are few, and large. */
+/* core/available/coord: siblings that are few, and large. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

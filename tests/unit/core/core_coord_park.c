@@ -1,4 +1,4 @@
-/* core/coord where requests have to wait for room or for the disk: writes of one key keep their order. */
+/* core/available/coord where requests have to wait for room or for the disk: writes of one key keep their order. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,4 @@
-/* core/coord under random schedules: messages lost, doubled and reordered, disks that take their
+/* core/available/coord under random schedules: messages lost, doubled and reordered, disks that take their
  * time, crashes, cuts; clients that write with the contexts that they have read. In the end hints are
  * handed over and replicas compared; then each acknowledged write must be there, or covered by a
  * write whose client had seen it, and nothing that an acknowledged write covered may be alive. */

@@ -1,11 +1,11 @@
-/* core/coord where a request comes again: while its record is lost, and long after it. */
+/* core/available/coord where a request comes again: while its record is lost, and long after it. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
 
 #include <cmocka.h>
 
-#include "core/object/receipt.h"
+#include "core/available/object/receipt.h"
 #include "tests/unit/kit/coord_kit.h"
 
 static const struct quorum_rule rule = {.n = 3, .r = 2, .w = 2, .sloppy = true};

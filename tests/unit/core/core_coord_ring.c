@@ -1,4 +1,4 @@
-/* core/coord while the ring changes: members 0, 1, 2 have every partition, members 0, 1, 3 will. Each
+/* core/available/coord while the ring changes: members 0, 1, 2 have every partition, members 0, 1, 3 will. Each
  * member may know of another phase. */
 #include <setjmp.h>
 #include <stdarg.h>

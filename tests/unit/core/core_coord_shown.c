@@ -1,13 +1,13 @@
-/* core/coord where reads repair before they answer: a replica's copy counts when it is there for good. */
+/* core/available/coord where reads repair before they answer: a replica's copy counts when it is there for good. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
 
 #include <cmocka.h>
 
-#include "core/coord/coord_impl.h"
-#include "core/large/large.h"
-#include "core/object/object_patch.h"
+#include "core/available/coord/coord_impl.h"
+#include "core/available/large/large.h"
+#include "core/available/object/object_patch.h"
 #include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
 

@@ -1,4 +1,4 @@
-/* core/coord: writes that a sibling worker has sent on and that need no other replica. */
+/* core/available/coord: writes that a sibling worker has sent on and that need no other replica. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,4 @@
-/* core/coord: writes with DW where others are acknowledged before they are synced. */
+/* core/available/coord: writes with DW where others are acknowledged before they are synced. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

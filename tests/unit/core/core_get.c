@@ -10,7 +10,7 @@
 #include <string.h>
 
 #include "base/hash.h"
-#include "core/coord/get.h"
+#include "core/available/quorum/get.h"
 
 #define HEDGE_US   3
 #define REPLICA_US 10

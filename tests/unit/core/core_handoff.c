@@ -1,5 +1,5 @@
 /* Hinted handoff against a host made of two arrays. */
-#include "core/coord/handoff.h"
+#include "core/available/handoff/handoff.h"
 
 #include "base/check.h"
 #include "base/err.h"

@@ -1,5 +1,5 @@
 /* The hybrid logical clock under clocks that jump. */
-#include "core/object/hlc.h"
+#include "core/available/object/hlc.h"
 
 #include "base/rand.h"
 

@@ -1,5 +1,5 @@
 /* Agreements, horizons, and what is dead by them. */
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 
 #include "base/err.h"
 #include "core/ring/position.h"

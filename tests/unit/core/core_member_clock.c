@@ -1,5 +1,5 @@
 /* Membership: which node's wall clock is wrong. */
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "tests/unit/kit/member_kit.h"
 
 #include <setjmp.h>

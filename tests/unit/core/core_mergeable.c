@@ -1,4 +1,4 @@
-/* core/object/mergeable: the join, and values compared with an explicit causal history. SEED chooses other
+/* core/available/object/mergeable: the join, and values compared with an explicit causal history. SEED chooses other
  * histories. */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -9,11 +9,11 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "core/available/object/horizon.h"
+#include "core/available/object/object_mergeable.h"
+#include "core/available/update/update.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/object/horizon.h"
-#include "core/object/object_mergeable.h"
 #include "core/protocol.h"
-#include "core/update/update.h"
 #include "tests/unit/kit/object_kit.h"
 
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* core/pages and the paged form of mergeable states. Random histories run in both forms, and must give the same replies. SEED
+/* core/available/pages and the paged form of mergeable states. Random histories run in both forms, and must give the same replies. SEED
  * chooses other histories. */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -9,12 +9,12 @@
 #include "base/err.h"
 #include "base/hashmap.h"
 #include "base/rand.h"
+#include "core/available/object/mergeable_resolve.h"
+#include "core/available/object/object_mergeable.h"
+#include "core/available/object/object_patch.h"
+#include "core/available/pages/page_diff.h"
+#include "core/available/update/update.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/object/mergeable_resolve.h"
-#include "core/object/object_mergeable.h"
-#include "core/object/object_patch.h"
-#include "core/pages/page_diff.h"
-#include "core/update/update.h"
 #include "tests/unit/kit/object_kit.h"
 
 #include <stdio.h>

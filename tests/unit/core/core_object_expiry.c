@@ -5,8 +5,8 @@
 
 #include <cmocka.h>
 
-#include "core/object/horizon.h"
-#include "core/object/object_pack.h"
+#include "core/available/object/horizon.h"
+#include "core/available/object/object_pack.h"
 #include "core/protocol.h"
 #include "tests/unit/kit/object_kit.h"
 

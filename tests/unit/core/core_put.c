@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/hash.h"
-#include "core/coord/put.h"
+#include "core/available/quorum/put.h"
 
 #define REPLICA_US 10
 #define DEADLINE   35

@@ -5,7 +5,7 @@
 
 #include <cmocka.h>
 
-#include "core/object/receipt.h"
+#include "core/available/object/receipt.h"
 #include "tests/unit/kit/object_kit.h"
 
 static void a_receipt_lies_in_the_slot_of_its_object(void **state)

@@ -7,7 +7,7 @@
 
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/pages/tree_diff.h"
+#include "core/available/pages/tree_diff.h"
 
 enum { SLOTS = 65536, KEYS = 500, EDIT_BYTES = 14 };
 

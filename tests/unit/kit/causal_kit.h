@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_TESTS_UNIT_KIT_CAUSAL_KIT_H
 #define CLOCKWISE_TESTS_UNIT_KIT_CAUSAL_KIT_H
 
-#include "core/object/causal.h"
+#include "core/available/object/causal.h"
 
 static inline bool causal_equal(const struct causal *a, const struct causal *b)
 {

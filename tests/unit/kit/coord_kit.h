@@ -9,10 +9,10 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/coord/coord.h"
-#include "core/coord/coord_event.h"
-#include "core/coord/handoff.h"
-#include "core/object/object_summary.h"
+#include "core/available/coord/coord.h"
+#include "core/available/coord/coord_event.h"
+#include "core/available/handoff/handoff.h"
+#include "core/available/object/object_summary.h"
 #include "tests/messages.h"
 
 #define KIT_MEMBERS  6

@@ -1,4 +1,4 @@
-/* Two replicas in memory and a wire between them, for tests of core/antientropy/exchange.h. An object is a key number
+/* Two replicas in memory and a wire between them, for tests of core/available/antientropy/exchange.h. An object is a key number
  * and a version; the higher version wins. Versions that are not flushed are seen by workers alone. */
 #ifndef CLOCKWISE_TESTS_UNIT_EXCHANGE_KIT_H
 #define CLOCKWISE_TESTS_UNIT_EXCHANGE_KIT_H
@@ -7,9 +7,9 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/rand.h"
-#include "core/antientropy/exchange.h"
-#include "core/object/horizon.h"
-#include "core/object/object.h"
+#include "core/available/antientropy/exchange.h"
+#include "core/available/object/horizon.h"
+#include "core/available/object/object.h"
 #include "tests/messages.h"
 
 #include <stdio.h>

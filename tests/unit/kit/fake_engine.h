@@ -5,7 +5,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "workers/acl/acl_author.h"
 #include "workers/acl/acl_edit.h"
 #include "workers/client/catalog_wait.h"

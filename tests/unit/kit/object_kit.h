@@ -4,7 +4,7 @@
 
 #include "base/check.h"
 #include "base/rand.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 
 struct replica {
     uint64_t vnode, n; /* n: the last dot issued */

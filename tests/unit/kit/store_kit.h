@@ -8,7 +8,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/varint.h"
-#include "core/object/object.h"
+#include "core/available/object/object.h"
 #include "core/protocol.h"
 #include "store/fs/file.h"
 #include "store/store.h"

@@ -2,7 +2,7 @@
  * lost writes of which others have heard takes a new id, and no other does. */
 #include "tests/unit/kit/store_kit.h"
 
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "store/journal/journal_format.h"
 
 #include <fcntl.h>

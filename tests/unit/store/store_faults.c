@@ -2,7 +2,7 @@
  * return an error or the process must end with an obituary; what was acknowledged must be there
  * afterwards and nothing may be wrong. The functions are defined here, so that LMDB's calls fail as
  * well. Late calls are sampled; with FAULTS_ALL in the environment they are not. */
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "store/snapshot/snapshot.h"
 #include "tests/unit/kit/store_kit.h"
 

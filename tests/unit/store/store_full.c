@@ -1,6 +1,6 @@
 /* A full disk: no file can grow. Writes are refused with a clear error, reads and deletes go on, a
  * restart works, and everything resumes by itself when there is room. */
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "tests/unit/kit/full_disk_kit.h"
 #include "tests/unit/kit/store_kit.h"
 

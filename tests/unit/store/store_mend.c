@@ -5,7 +5,7 @@
 #include "tests/unit/kit/store_kit.h"
 
 #include "base/rand.h"
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "core/proto/repair.h"
 #include "store/fs/suspect.h"
 #include "store/snapshot/snapshot.h"

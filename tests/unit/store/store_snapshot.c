@@ -1,6 +1,6 @@
 /* A vnode read from outside: what the files say, leaf by leaf, and what happens when they change
  * underneath. And what anti-entropy asks of the engine itself. */
-#include "core/object/horizon.h"
+#include "core/available/object/horizon.h"
 #include "store/fs/suspect.h"
 #include "store/lmdb/page_read.h"
 #include "store/snapshot/snapshot.h"

@@ -1,6 +1,6 @@
 /* A vnode's count of keys must equal what a scan finds, whatever is in its buffers and in its file. */
 #include "base/rand.h"
-#include "core/object/object_lifetime.h"
+#include "core/available/object/object_lifetime.h"
 #include "store/engine.h"
 #include "tests/unit/kit/store_kit.h"
 

@@ -1,7 +1,7 @@
 /* Tests of workers/hint_strays, with a store. */
 #include "tests/unit/kit/store_kit.h"
 
-#include "core/coord/handoff.h"
+#include "core/available/handoff/handoff.h"
 #include "workers/replica/hint_strays.h"
 
 #include <setjmp.h>

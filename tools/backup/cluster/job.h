@@ -3,7 +3,7 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_CLUSTER_JOB_H
 #define CLOCKWISE_TOOLS_BACKUP_CLUSTER_JOB_H
 
-#include "core/object/object_backup.h"
+#include "core/available/object/object_backup.h"
 #include "tools/backup/format/backup_files.h"
 #include "tools/lib_pipeline.h"
 #include "tools/lib_progress.h"

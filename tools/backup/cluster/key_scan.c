@@ -6,9 +6,9 @@
 #include "base/hash.h"
 #include "base/number.h"
 #include "base/rand.h"
-#include "core/object/hlc.h"
-#include "core/object/horizon.h"
-#include "core/object/object_backup.h"
+#include "core/available/object/hlc.h"
+#include "core/available/object/horizon.h"
+#include "core/available/object/object_backup.h"
 #include "tools/backup/cluster/watermark.h"
 
 #include <stdio.h>

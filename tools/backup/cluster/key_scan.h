@@ -12,8 +12,8 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_CLUSTER_KEY_SCAN_H
 #define CLOCKWISE_TOOLS_BACKUP_CLUSTER_KEY_SCAN_H
 
-#include "core/object/change_report.h"
-#include "core/object/object.h"
+#include "core/available/object/change_report.h"
+#include "core/available/object/object.h"
 #include "tools/backup/cluster/job.h"
 
 /* Receives each object with a live sibling, in the order of the ring within each of its ARCHIVE_PARTS parts. False ends
@@ -26,7 +26,7 @@ struct key_scan;
 struct key_scan_report {
     uint64_t source;    /* stands for the member and its role */
     bool has_all_keys;  /* it is a primary that is in sync */
-    struct slice bytes; /* see core/object/change_report.h */
+    struct slice bytes; /* see core/available/object/change_report.h */
 };
 
 /* Without the first two, the scan reads everything. */

@@ -24,7 +24,7 @@
 /* Only a recovery point has ARCHIVE_ACL. Its records are the lines of ACL LIST. */
 enum archive_kind { ARCHIVE_OBJECTS = 1, ARCHIVE_ROWS = 2, ARCHIVE_SCRIPTS = 3, ARCHIVE_ACL = 4 };
 
-/* The type of a record in a file of objects. It is the type byte of core/object/object.h. */
+/* The type of a record in a file of objects. It is the type byte of core/available/object/object.h. */
 enum { ARCHIVE_TYPE_SIBLINGS = 1 };
 
 /* Only in a recovery point: the key has been deleted. Its body is empty. */
@@ -164,7 +164,7 @@ bool archive_read(struct archive_stream *s, struct slice *records);
 
 void archive_stream_close(struct archive_stream *s);
 
-/* A record in a file of objects. The body of ARCHIVE_TYPE_SIBLINGS is in core/object/object_backup.h. */
+/* A record in a file of objects. The body of ARCHIVE_TYPE_SIBLINGS is in core/available/object/object_backup.h. */
 struct archive_object {
     uint8_t type;
     struct slice key, body;

@@ -5,9 +5,9 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/paths.h"
+#include "core/available/object/object_backup.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/value/data_restore.h"
-#include "core/object/object_backup.h"
 #include "tools/backup/format/member_record.h"
 
 #include <errno.h>

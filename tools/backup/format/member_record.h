@@ -9,7 +9,7 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_FORMAT_MEMBER_RECORD_H
 #define CLOCKWISE_TOOLS_BACKUP_FORMAT_MEMBER_RECORD_H
 
-#include "core/object/mergeable.h"
+#include "core/available/object/mergeable.h"
 
 enum { ARCHIVE_TYPE_MEMBERS = 3 };
 

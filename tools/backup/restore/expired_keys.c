@@ -3,8 +3,8 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/available/object/object_backup.h"
 #include "core/linearizable/data/data_row.h"
-#include "core/object/object_backup.h"
 #include "tools/backup/format/member_record.h"
 
 #define SAMPLE_KEYS        ((size_t)1 << 20)

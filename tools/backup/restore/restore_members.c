@@ -3,8 +3,8 @@
 
 #include "base/hash.h"
 #include "base/number.h"
-#include "core/object/mergeable_paged.h"
-#include "core/object/object_backup.h"
+#include "core/available/object/mergeable_paged.h"
+#include "core/available/object/object_backup.h"
 
 struct expiry {
     struct hashmap_node node;

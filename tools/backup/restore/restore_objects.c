@@ -1,12 +1,12 @@
 /* Restores an available database 0. Writing a key twice has the effect of writing it once
- * (core/object/object_backup.h), so a block with a failed write is simply sent again. */
+ * (core/available/object/object_backup.h), so a block with a failed write is simply sent again. */
 #include "tools/backup/restore/restore.h"
 
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
-#include "core/object/hlc.h"
-#include "core/object/object_backup.h"
+#include "core/available/object/hlc.h"
+#include "core/available/object/object_backup.h"
 #include "tools/backup/cluster/key_scan.h"
 #include "tools/backup/restore/restore_members.h"
 

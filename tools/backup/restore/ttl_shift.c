@@ -3,8 +3,8 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/available/object/object_backup.h"
 #include "core/linearizable/collection/collection_row.h"
-#include "core/object/object_backup.h"
 #include "tools/backup/format/member_record.h"
 
 #define ELEMENT_SUFFIX (1 + sizeof(uint64_t)) /* after the table and the generation */

@@ -2,7 +2,7 @@
 #include "tools/backup/save/backup_objects.h"
 
 #include "base/err.h"
-#include "core/object/object_backup.h"
+#include "core/available/object/object_backup.h"
 #include "tools/backup/save/member_walk.h"
 
 #define BLOCK_BYTES ((size_t)128 << 10)

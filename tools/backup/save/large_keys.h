@@ -1,11 +1,11 @@
 /* The large collections that a backup meets in one partition of database 0. See docs/internals/backup-changes.md.
  *
- * A key's patches (core/object/object_patch.h) lie anywhere in its slot. So a scan only notes such keys and patches, and
+ * A key's patches (core/available/object/object_patch.h) lie anywhere in its slot. So a scan only notes such keys and patches, and
  * they are read at the end of the partition. */
 #ifndef CLOCKWISE_TOOLS_BACKUP_SAVE_LARGE_KEYS_H
 #define CLOCKWISE_TOOLS_BACKUP_SAVE_LARGE_KEYS_H
 
-#include "core/object/mergeable_resolve.h"
+#include "core/available/object/mergeable_resolve.h"
 #include "tools/backup/save/page_fetch.h"
 
 #include <stdio.h>

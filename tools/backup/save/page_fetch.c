@@ -4,8 +4,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
-#include "core/coord/coord.h"
-#include "core/object/object_backup.h"
+#include "core/available/coord/coord.h"
+#include "core/available/object/object_backup.h"
 
 #define KEPT_BYTES ((size_t)8 << 20)
 

@@ -3,7 +3,7 @@
 #define CLOCKWISE_TOOLS_BACKUP_SAVE_PAGE_FETCH_H
 
 #include "base/hashmap.h"
-#include "core/pages/page.h"
+#include "core/available/pages/page.h"
 #include "store/offline/offline_vnodes.h"
 #include "tools/backup/cluster/key_scan.h"
 

@@ -1,0 +1,29 @@
+/* Reads of large collections. A quorum read returns only the object, and the members stay on the replicas. So the commands
+ * then run at a replica whose object covers that one. This node is asked first if it is a primary. */
+#ifndef CLOCKWISE_CORE_COORD_COORD_QUERY_H
+#define CLOCKWISE_CORE_COORD_COORD_QUERY_H
+
+#include "core/available/coord/coord.h"
+
+/* Run a request of core/linearizable/data/data_request.h that only reads. `object` is the result of coord_get() for its only
+ * key. The reply's `context` is the request's reply. Otherwise as coord_get(). Do not call it from within a reply. */
+int coord_query(struct coord *c, uint64_t token, const struct object *object, struct slice request,
+                uint64_t now_us, uint64_t wall_ms);
+
+/* The rest is for core/available/coord. */
+
+struct asker;
+struct place;
+struct request;
+
+void coord_query_serve(struct coord *c, const struct asker *asker, const struct msg_QUERY *m);
+void coord_query_answer(struct coord *c, const struct asker *asker, const struct msg_QUERY_DONE *m);
+void coord_query_take(struct coord *c, const struct msg_QUERY_DONE *m);
+
+/* A REQUEST_QUERY is due. */
+void coord_query_continue(struct coord *c, struct request *r);
+
+/* From now on, a REQUEST_QUERY asks the replicas of this place first. */
+void coord_query_set_place(struct coord *c, struct request *r, const struct place *place);
+
+#endif

@@ -1,0 +1,105 @@
+/* Repeating a request with a newer ring. See coord_repeat.h. Runs in workers and in the simulator. */
+#include "core/available/coord/coord_repeat.h"
+
+#include "base/check.h"
+#include "core/available/coord/coord_event.h"
+#include "core/available/coord/coord_query.h"
+
+/* A write that is only delayed has its quorum. */
+static bool needs_replicas(const struct request *r)
+{
+    if (r->kind == REQUEST_PUT)
+        return !r->u.put.answered && !r->u.put.delayed;
+    return r->kind == REQUEST_GET ? !r->u.get.answered : r->kind == REQUEST_QUERY;
+}
+
+/* The order of ring_compare(), and then that of the phases. */
+static bool is_newer(const struct place *place, const struct request *r)
+{
+    if (place->epoch != r->epoch)
+        return place->epoch > r->epoch;
+    int order = memcmp(place->proposer->b, r->proposer.b, NODE_ID_BYTES);
+
+    return order != 0 ? order > 0 : place->phase > r->phase;
+}
+
+/* The key is valid until the next use of scratch_b. */
+static bool locate(struct coord *c, const struct request *r, struct slice *key, struct place *place)
+{
+    buf_clear(c->scratch_b);
+    *key = hold_bytes(&c->holds, &r->key, c->scratch_b);
+    return key->len == r->key.len && coord_place(c, *key, place) &&
+           (place->mine || r->kind == REQUEST_QUERY);
+}
+
+/* Without room for a second attempt, the first one goes on, and meets the next refusal. */
+static bool repeat(struct coord *c, struct request *r, const struct place *place, struct slice key)
+{
+    bool replaced = false;
+
+    ASSERT(needs_replicas(r));
+    if (!is_newer(place, r) || c->now_us >= r->deadline_us || COORD_BUG(OLDER_RING_KEPT))
+        return false;
+    if (r->kind == REQUEST_QUERY)
+        coord_query_set_place(c, r, place);
+    else if (r->kind == REQUEST_PUT)
+        replaced = coord_put_repeat(c, r, place, key) == 0;
+    else
+        replaced = coord_get_repeat(c, r, place, key) == 0;
+    coord_count(c, COORD_REPEATED, replaced);
+    return replaced;
+}
+
+bool coord_repeat_with_view(struct coord *c, struct request *r)
+{
+    struct place place;
+    struct slice key;
+
+    return needs_replicas(r) && locate(c, r, &key, &place) && repeat(c, r, &place, key);
+}
+
+/* Members are named by their IDs, because two rings may give a member different indices. */
+static bool decode_walk(const struct ring_view *view, struct slice ids, uint8_t primaries,
+                        struct ring_walk *out)
+{
+    size_t count = ids.len / NODE_ID_BYTES;
+
+    if (ids.len % NODE_ID_BYTES != 0 || count > LIMIT_WALK || primaries == 0 || primaries > count ||
+        primaries > LIMIT_REPLICAS)
+        return false;
+    *out = (struct ring_walk){.count = (uint8_t)count, .primaries = primaries};
+    for (size_t i = 0; i < count; i++) {
+        struct node_id id;
+
+        memcpy(id.b, ids.data + i * NODE_ID_BYTES, NODE_ID_BYTES);
+        out->member[i] = ring_find(view, &id);
+        if (out->member[i] == RING_NO_OWNER)
+            return false;
+        for (size_t earlier = 0; earlier < i; earlier++)
+            if (out->member[earlier] == out->member[i])
+                return false;
+    }
+    out->print = ring_walk_print(view, out, primaries);
+    return true;
+}
+
+void coord_repeat_take_placement(struct coord *c, const struct msg_PLACEMENT *m)
+{
+    struct request *r = table_find(&c->table, m->request);
+    bool moves = m->phase != RING_SETTLED;
+    struct borrowed_walk borrowed = {.epoch = m->epoch, .phase = m->phase};
+    struct ring_walk other;
+    struct place place;
+    struct slice key;
+
+    if (r == NULL || !needs_replicas(r) || !locate(c, r, &key, &place) ||
+        COORD_BUG(PLACEMENT_IGNORED))
+        return;
+    if (m->proposer.len != NODE_ID_BYTES || m->phase > RING_CLOSED ||
+        !decode_walk(c->view, m->walk, m->primaries, &borrowed.walk) ||
+        (moves && !decode_walk(c->view, m->other, m->other_primaries, &other)))
+        return;
+    memcpy(borrowed.proposer.b, m->proposer.data, NODE_ID_BYTES);
+    coord_borrow(c, &place, &borrowed, moves ? &other : NULL);
+    repeat(c, r, &place, key);
+}
