@@ -189,7 +189,7 @@ static int take_flag(struct conf_flags *f, const char *name, char **args, char e
 
     if (used < 0)
         return used;
-    int redis = conf_choice_find(CONF_FLAGS_REDIS_NAMES, name, strlen(name));
+    int redis = amount_find_word(CONF_FLAGS_REDIS_NAMES, name, strlen(name));
 
     if (redis >= 0)
         memcpy(f->redis[redis], v.text, v.len + 1);
