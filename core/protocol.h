@@ -188,6 +188,8 @@
 
 /* The first version in which every member says which partitions it stores, before tombstones are purged. */
 #define PROTOCOL_CENSUS 10
+/* The first version in which a tool can close a database on all nodes. */
+#define PROTOCOL_GATES 10
 /* The first version in which a ring records whether a member that has left has handed off its data. */
 #define PROTOCOL_LEAVERS 10
 /* The first version in which members remember each other's starts, and so detect an old disk. */

@@ -156,6 +156,8 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
     while (messages.len > 0) {
         int rc = msg_codec_next_gossip(&messages, &m);
 
+        if (rc == 0 && m.kind == GOSSIP_STARTS && m.u.STARTS.nonce != 0)
+            gates_remind(g, sender);
         if (rc == 0 && m.kind == GOSSIP_SETTINGS)
             rc = settings_receive(g, sender, &m.u.SETTINGS);
         else if (rc == 0 && m.kind == GOSSIP_FOUNDING)
@@ -164,6 +166,8 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
             rc = shards_receive(g, sender, &m.u.SHARDS);
         else if (rc == 0 && m.kind == GOSSIP_ARCHIVE)
             rc = archives_receive(g, sender, &m.u.ARCHIVE);
+        else if (rc == 0 && m.kind == GOSSIP_GATES && g->members.upgrade.allowed >= PROTOCOL_GATES)
+            rc = gates_receive(g, sender, &m.u.GATES);
         else if (rc == 0 && m.kind == GOSSIP_HEARTBEAT)
             rc = degraded_host_receive(g, sender, &m.u.HEARTBEAT);
         else if (rc == 0 && is_about_failovers(g, &m))
@@ -258,6 +262,7 @@ static void tick(void *arg)
     seeds_tick(g);
     settings_tick(g);
     archives_tick(g);
+    gates_spread(g);
     degraded_host_wake(g);
     log_members(g);
     warnings_log(g);
@@ -488,6 +493,7 @@ static void open_members(struct gossipd *g, const char *address)
     groups_open(g);
     shards_open(g);
     archives_open(g);
+    gates_open(g);
     failover_host_open(g, is_first_start(node));
     start_host_open(g, is_first_start(node));
     users_supply_open(g);
@@ -617,6 +623,7 @@ int main(int argc, char **argv)
     failover_host_close(g);
     data_loss_host_close(g);
     archives_close(g);
+    gates_close(g);
     shards_close(g);
     groups_close(g);
     free(g->member_memory);

@@ -109,6 +109,13 @@ static bool read_view(struct worker *w, struct ring_view *fresh)
     return true;
 }
 
+static bool has_newer_view(void *arg)
+{
+    struct worker *w = arg;
+
+    return ring_seg_changed(&w->ring);
+}
+
 bool worker_turn_ring(struct worker *w)
 {
     static struct ring_view fresh; /* 90 KiB: not for the stack */
@@ -168,6 +175,8 @@ bool worker_turn_ring(struct worker *w)
     tls_context_raise_protocol(w->peer_tls, w->view.protocol_min);
     link_set_set_view(w->links, &w->view);
     listing_update(w->clients);
+    w->engine.has_newer_view = has_newer_view;
+    clients_set_gates(w->clients, w->view.gates);
     if (other && (first || !vnode_host_make(w, &w->view, false)))
         vnode_host_open_all(w);
     catalog_host_view(w);

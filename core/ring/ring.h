@@ -193,6 +193,15 @@ struct ring_hold {
     uint8_t spare[3];
 };
 
+#define RING_GATES 32
+
+/* A tool has closed these databases to clients (core/member/gate_table.h). All zero: there is no gate. */
+struct ring_gate {
+    uint64_t token;
+    uint32_t databases; /* a bit for each */
+    uint32_t restores;  /* 1: reads are refused too */
+};
+
 struct ring_view {
     uint64_t epoch; /* 0: no ring has been founded yet */
     struct node_id proposer;
@@ -213,6 +222,7 @@ struct ring_view {
     uint64_t users_copy; /* see RING_USERS_FILE */
     struct ring_groups groups;
     struct ring_hold hold;
+    struct ring_gate gates[RING_GATES];
     struct ring_shards shards[LIMIT_DATABASES];
     uint32_t rotation[LIMIT_DATABASES]; /* of the preferred leader: see group_place_rotate() */
     struct ring_placement placement[LIMIT_DATABASES];

@@ -53,6 +53,9 @@ bool admin_upgrade_run(struct gossipd *g, struct admin_request *r, FILE *out);
 bool admin_archives_run(struct gossipd *g, const struct admin_words *w, FILE *out);
 bool admin_archives_report(struct gossipd *g, const struct admin_words *w, FILE *out);
 
+/* admin_gate.c: likewise. */
+bool admin_gate_run(struct gossipd *g, const struct admin_words *w, FILE *out);
+
 /* admin_show.c: what a plan comes to, and how the cluster is. */
 void admin_show_plan(struct gossipd *g, const struct member_plan *plan, const struct health *h,
                      bool json, FILE *out);

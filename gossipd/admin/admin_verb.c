@@ -641,6 +641,11 @@ static bool verb_report(const struct request *r)
     return admin_archives_report(r->g, r->words, r->out);
 }
 
+static bool verb_gate(const struct request *r)
+{
+    return admin_gate_run(r->g, r->words, r->out);
+}
+
 static bool verb_can_shard(const struct request *r)
 {
     return admin_shard_check(r->g, r->call, r->out);
@@ -724,6 +729,7 @@ static const struct verb {
     {"accept-loss", 1, 1, verb_accept_loss, true},
     {"archives", 1, 3, verb_archives, false},
     {"report", 4, 6, verb_report, false},
+    {"gate", 5, 5, verb_gate, false},
     {"upgrade", 1, 2, verb_upgrade, false},
     {"status", 1, 1, verb_status, true},
     {"databases", 1, 4, verb_databases, true},

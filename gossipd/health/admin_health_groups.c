@@ -195,7 +195,6 @@ static void check_slow_voters(struct health *h)
                           group_mask_text(&f.used, &h->view, list));
 }
 
-/* An available database 0 serves during its restore. */
 static void check_restore(struct health *h)
 {
     enum health_verdict verdict = HEALTH_DEGRADED;
@@ -214,6 +213,10 @@ static void check_restore(struct health *h)
     }
     for (uint16_t i = 0; i < h->view.member_count; i++)
         loading |= h->report[i] != NULL && h->report[i]->problems & REPORT_RESTORING;
+    for (const struct ring_gate *g = h->view.gates; g < h->view.gates + RING_GATES; g++) {
+        loading |= g->restores ? g->databases : 0;
+        verdict = g->restores ? HEALTH_UNAVAILABLE : verdict;
+    }
     if (loading != 0)
         admin_finding_add(h, verdict, UNSAFE,
                           "the restore of %s is unfinished: if it was interrupted, run clockwise "

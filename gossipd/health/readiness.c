@@ -141,6 +141,8 @@ void readiness_update(struct readiness *r, const struct health *h, uint64_t now_
     r->ready =
         (r->databases & 1 || is_database_0_excused(h)) &&
         (h->view.groups.founding != 0 ? are_excused(h, failing) : h->verdict <= HEALTH_DEGRADED);
+    for (const struct ring_gate *g = h->view.gates; g < h->view.gates + RING_GATES; g++)
+        r->databases &= g->restores ? ~g->databases : UINT32_MAX;
 }
 
 bool readiness_is_opening_alone(const struct gossipd *g, const struct health *h)

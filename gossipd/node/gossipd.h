@@ -8,6 +8,7 @@
 #include "gossipd/node/datacenters.h"
 #include "gossipd/node/degraded_host.h"
 #include "gossipd/node/failover_host.h"
+#include "gossipd/node/gates.h"
 #include "gossipd/node/groups.h"
 #include "gossipd/node/member_log.h"
 #include "gossipd/node/packet.h"
@@ -90,6 +91,7 @@ struct gossipd {
 
     struct upgrade_host upgrade;
     struct archives archives;
+    struct gates gates;
     struct groups *groups;
     struct shards *shards;
     struct failover_host *failover;

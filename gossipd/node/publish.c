@@ -158,6 +158,7 @@ static void fill_ring_view(struct gossipd *g)
     degraded_host_fill_view(g);
     users_copy_fill_view(g);
     start_host_fill_view(g);
+    gate_table_fill_view(&g->gates.table, clock_wall_ms(), g->view.gates);
     bool alone = count_members(&g->view) == 1;
 
     g->view.trusted_ms = alone ? 0 : g->trusted_ms;

@@ -5,7 +5,7 @@ import signal
 from typing import Any
 
 from lib import Cluster, case, equal, eventually, finish
-from lib_backup import Ledger, call, contents, path, revision, running, same, siblings, tool, write
+from lib_backup import Ledger, call, contents, path, revision, running, same, siblings, stored_keys, tool, write
 
 # Hints and repairs are slow, so that replicas stay different while a case looks at them.
 SLOW_REPAIR = ["hint_rate=50", "repair_interval=1h"]
@@ -89,14 +89,14 @@ def a_restore_survives_a_killed_node_and_is_repeated_after_its_own_node_is_kille
     with Ledger(TO, 1):
         tool(TO, "backup", path("mixed"))
     with running(three.port(1), "restore", "--rate", "200kb", path("mixed")) as process:
-        eventually("restored keys", lambda: call(three.port(2), 0, "DBSIZE") > 100)
+        eventually("restored keys", lambda: stored_keys(three.port(2)) > 100)
         three.run("kill", 1)
         assert "run the same command again" in finishes(process, 1)
     three.run("start", 1)
     victim = leader(three)
     port = three.port(victim % 3 + 1)
     with running(port, "restore", "--rate", "1mb", path("mixed")) as process:
-        eventually("most keys", lambda: call(port, 0, "DBSIZE") > len(KEYS) * 0.9)
+        eventually("most keys", lambda: stored_keys(port) > len(KEYS) * 0.9)
         three.run("kill", victim)
         finishes(process)
     three.run("start", victim)

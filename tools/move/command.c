@@ -15,6 +15,7 @@
     "      --db M             the cluster's database (default: N)\n"                               \
     "      --all-databases    copy each database that has keys into the one of the same number\n"  \
     "      --replace          overwrite keys that the target has (default: keep and list them)\n"  \
+    "      --allow-writes     let clients write to a Clockwise target; the copy can undo that\n"   \
     "      --match PATTERN    copy only the keys that match this glob pattern\n"                   \
     "      --rate BYTES       copy at most this much per second, such as 20mb (default: no "       \
     "limit)\n"                                                                                     \
@@ -57,15 +58,19 @@ enum {
     FILE_DB,
     SCAN,
     DIALECT,
-    NODES
+    NODES,
+    END,
+    ALLOW_WRITES
 };
 
-#define IMPORT_OPTIONS 4 /* export lacks the first ones */
+#define IMPORT_OPTIONS 5 /* export lacks the first ones */
 
 static const struct option options[] = {{"acknowledge", no_argument, NULL, ACKNOWLEDGE},
                                         {"resync", no_argument, NULL, RESYNC},
                                         {"spool", required_argument, NULL, SPOOL},
                                         {"base-only", no_argument, NULL, BASE_ONLY},
+                                        {"end", no_argument, NULL, END},
+                                        {"allow-writes", no_argument, NULL, ALLOW_WRITES},
                                         {"follow", no_argument, NULL, FOLLOW},
                                         {"for", required_argument, NULL, DIALECT},
                                         {"scan", no_argument, NULL, SCAN},
@@ -88,13 +93,22 @@ static const struct option options[] = {{"acknowledge", no_argument, NULL, ACKNO
 
 static struct {
     const char *database, *rate, *match, *spool, *file_database, *master, *dialect, *nodes;
-    bool all, replace, quiet, verify, follow, acknowledge, resync, base_only, scan;
+    bool all, replace, quiet, verify, follow, acknowledge, resync, base_only, scan, end,
+        allow_writes;
+    unsigned count;                 /* of all options */
     struct resp_client_conf remote; /* `tls` says whether a TLS option was given */
 } given = {.remote = {.cert = "", .key = "", .ca = "", .timeout_ms = TIMEOUT_MS}};
 
 static int set_option(int option, const char *argument)
 {
+    given.count++;
     switch (option) {
+    case END:
+        given.end = true;
+        return 0;
+    case ALLOW_WRITES:
+        given.allow_writes = true;
+        return 0;
     case DB:
         given.database = argument;
         return 0;
@@ -242,6 +256,8 @@ static const char *configure(struct job *job, const struct subcommand_call *call
         return "--spool needs --follow or a file";
     if ((given.acknowledge || given.resync) && !given.follow)
         return "--acknowledge and --resync need --follow";
+    if (given.allow_writes && (given.follow || job->output.path != NULL))
+        return "--allow-writes needs a copy into a server, without --follow";
     if (given.base_only && job->path == NULL)
         return "--base-only needs a file";
     if (given.master != NULL && (job->path != NULL || job->output.path != NULL))
@@ -285,6 +301,7 @@ static const char *configure(struct job *job, const struct subcommand_call *call
         conf->password = "";
     job->copy.match = job->node->match = job->remote->match = given.match;
     job->scans = given.scan;
+    job->allows_writes = given.allow_writes;
     job->output.copy = &job->copy;
     job->copy.output = job->output.path != NULL ? &job->output : NULL;
     job->copy.all_databases = given.all;
@@ -315,9 +332,25 @@ static int run(const char *name, bool import, const struct subcommand_call *call
     return wrong != NULL ? subcommand_usage(name, "%s", wrong) : job_run(&job);
 }
 
+static int end_imports(const struct subcommand_call *call)
+{
+    struct job job = {.copy.target.conf = call->node};
+    uint64_t database = 0;
+
+    if (call->count > 0 || given.count > 1u + (given.database != NULL || given.all))
+        return subcommand_usage("import", "--end takes no source, and no other option than --db");
+    if (given.database != NULL &&
+        !subcommand_parse_number(given.database, 0, LIMIT_DATABASES - 1, &database))
+        return subcommand_usage("import", "--db needs a number from 0 to 15");
+    job.copy.target.conf.timeout_ms = TIMEOUT_MS;
+    job.copy.target.database = (uint32_t)database;
+    return job_end_imports(&job,
+                           given.database != NULL ? 1u << database : (1u << LIMIT_DATABASES) - 1);
+}
+
 static int run_import(const struct subcommand_call *call)
 {
-    return run("import", true, call);
+    return given.end ? end_imports(call) : run("import", true, call);
 }
 
 static int run_export(const struct subcommand_call *call)
@@ -329,11 +362,12 @@ const struct subcommand subcommand_import = {
     .name = "import",
     .help =
         "usage: clockwise [OPTION]... import URL|FILE [--db M | --all-databases] [--follow]\n"
+        "       clockwise [OPTION]... import --end [--db M]\n"
         "\n"
         "Copies a database of a running Redis, Valkey or Redis Cluster into the cluster, with all\n"
         "types, TTLs and functions. URL may name a Sentinel. FILE is an RDB file, an append-only\n"
         "file, an appendonlydir, or - for standard input; a file may be gzipped. The available\n"
-        "database 0 takes no lists or streams.\n"
+        "database 0 takes no lists or streams. Until the tool ends, clients cannot write.\n"
         "\n"
         "      --follow           instead of scanning, copy a snapshot and then each write, as a\n"
         "                         replica does. Ctrl-C applies what the source has, and exits.\n"
@@ -348,6 +382,7 @@ const struct subcommand subcommand_import = {
         "                         keys with a new snapshot (default: keep them, and stop)\n"
         "      --spool DIR        buffer the data of --follow, a pipe, a gzipped file or an\n"
         "                         append-only file here (default: TMPDIR or /var/tmp)\n"
+        "      --end              open database M, or all, after an import that has stopped\n"
         "      --base-only        accept that FILE is only the base of an append-only file\n"
         "      --file-db N        the file's database (default: 0)\n"
         "\n" SHARED_HELP,

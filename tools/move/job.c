@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/rand.h"
 #include "base/table.h"
 #include "tools/lib_subcommand.h"
@@ -13,6 +14,7 @@
 #include "tools/move/import/indexes.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 #define SAME_SIGNAL_US 100000 /* timeout(1) and sudo deliver one signal twice */
@@ -555,6 +557,40 @@ static void print_comparison(const struct copy *c)
            c->different == 1 ? "differs" : "differ");
 }
 
+/* The same for a repetition, and different for imports that may run side by side. */
+static uint64_t identify(const struct job *job, uint32_t databases)
+{
+    const struct copy *c = &job->copy;
+    char *path = job->path != NULL ? realpath(job->path, NULL) : NULL;
+    const char *const parts[] = {path, job->url.host, job->url.port, job->master, c->match};
+    uint64_t hash = job->path != NULL && path == NULL
+                        ? rand_id()
+                        : (uint64_t)job->url.database << LIMIT_DATABASES | databases;
+
+    for (size_t i = 0; i < sizeof parts / sizeof *parts; i++)
+        hash = hash64_seed(parts[i] != NULL ? parts[i] : "",
+                           parts[i] != NULL ? strlen(parts[i]) : 0, hash);
+    free(path);
+    return hash;
+}
+
+/* The copy would overwrite what clients write meanwhile. */
+static bool exclude_writers(struct job *job)
+{
+    struct copy *c = &job->copy;
+    const struct layout_database *all = (const struct layout_database *)buf_head(&job->databases);
+    uint32_t databases = c->all_databases ? 0 : 1u << c->target.database % LIMIT_DATABASES;
+
+    if (job->verify || job->allows_writes || c->output != NULL || !c->target.clockwise)
+        return true;
+    for (size_t i = 0; c->all_databases && i < buf_len(&job->databases) / sizeof *all; i++)
+        databases |= all[i].number < LIMIT_DATABASES ? 1u << all[i].number : 0;
+    catch_signals();
+    exclusion_begin(&job->exclusion, c, databases, identify(job, databases));
+    return c->stop[0] == 0 && (c->target.gate == NULL ||
+                               succeeded(job, &c->target, reopen(&c->target, c->target.database)));
+}
+
 /* Copies or compares the keys. Returns whether it has begun. */
 static bool run_pass(struct job *job)
 {
@@ -562,7 +598,9 @@ static bool run_pass(struct job *job)
     uint64_t total = 0;
 
     c->progress.quiet = true; /* until the copy starts */
-    if (!connect_both(job) || !(job->path != NULL ? survey_file(job, &total) : survey(job, &total)))
+    if (!connect_both(job) ||
+        !(job->path != NULL ? survey_file(job, &total) : survey(job, &total)) ||
+        !exclude_writers(job))
         return false;
     progress_start(&c->progress, job->verify ? "verify" : job->name, job->quiet);
     c->progress.total = total;
@@ -636,6 +674,7 @@ static void disconnect(struct job *job)
 {
     server_close(&job->copy.source);
     server_close(&job->copy.target);
+    exclusion_end(&job->exclusion, &job->copy);
     buf_free(&job->primaries);
     buf_free(&job->databases);
     if (fflush(stdout) != 0 || ferror(stdout))
@@ -664,11 +703,10 @@ int job_run(struct job *job)
     if (c->doubt[0] != 0)
         fprintf(stderr, "clockwise: %s\n", c->doubt);
     if (job->can_continue)
-        copy_note(
-            c,
-            "to continue the import, run it again within %u s, also at a promoted replica; no key "
-            "expires or is evicted until then, or until such a run ends with Ctrl-C",
-            WRITER_LEASE_MS / 1000);
+        copy_note(c,
+                  "to continue the import, run it again within %u s, also at a promoted replica; "
+                  "clients cannot write until then, unless you run clockwise import --end",
+                  WRITER_LEASE_MS / 1000);
     else if (incomplete && is_exact(job))
         fprintf(stderr,
                 "clockwise: the import is incomplete; to start again, empty its databases\n");
@@ -687,4 +725,18 @@ int job_run(struct job *job)
     uint64_t missed = c->existing + c->rejected + c->with_siblings + c->without_field_ttls +
                       c->databases_left + c->different + c->lacks_indexes;
     return c->stop[0] != 0 || c->doubt[0] != 0 || missed > 0 ? STATUS_FAILED : STATUS_OK;
+}
+
+int job_end_imports(struct job *job, uint32_t databases)
+{
+    struct copy *c = &job->copy;
+
+    c->retry_us = COPY_RETRY_US;
+    if (succeeded(job, &c->target, server_open(&c->target)))
+        exclusion_end_all(c, databases);
+    disconnect(job);
+    if (c->stop[0] == 0)
+        return STATUS_OK;
+    fprintf(stderr, "clockwise: %s\n", c->stop);
+    return c->disconnected ? STATUS_UNREACHABLE : STATUS_FAILED;
 }

@@ -3,6 +3,7 @@
 #define CLOCKWISE_TOOLS_MOVE_JOB_H
 
 #include "tools/move/copy/rdb_output.h"
+#include "tools/move/import/exclusion.h"
 #include "tools/move/import/follow.h"
 #include "tools/move/server/url.h"
 
@@ -15,12 +16,13 @@ struct job {
     struct follow_options options;
     struct rdb_output output; /* its path is NULL unless the target is a file */
     struct server_nodes nodes;
-    bool follow, verify, quiet, base_only, scans;
+    bool follow, verify, quiet, base_only, scans, allows_writes;
     struct copy copy;
     struct server *node, *remote; /* the copy's source and target, in either order */
 
     bool checks_presence; /* the keys have been copied, and the target may have lost some */
     bool can_continue;    /* the target still has the position of --follow */
+    struct exclusion exclusion;
     struct sentinel sentinel;
     struct rdb_file file;
     struct aof aof;       /* the commands after the file's snapshot */
@@ -34,5 +36,8 @@ struct job {
 
 /* Returns the exit status. */
 int job_run(struct job *job);
+
+/* The same for `clockwise import --end`. It needs only the target, and takes a bit for each database. */
+int job_end_imports(struct job *job, uint32_t databases);
 
 #endif

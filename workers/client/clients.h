@@ -137,6 +137,11 @@ struct clients {
     struct tracking tracking;
     struct sentinel sentinel;
 
+    struct ring_gate gates[RING_GATES];
+    uint32_t gated,
+        restored;      /* a bit for each database that any gate, or that of a restore, closes */
+    bool awaits_gates; /* a connection does, in clients_await_gates() */
+
     bool pausing, pause_all; /* CLIENT PAUSE: writes, or all commands, wait */
     bool pause_of_cluster;
     bool holds_writes; /* see clients_hold_writes() */
@@ -236,6 +241,14 @@ bool clients_are_writing(const struct clients *c);
 /* Has this command to wait? */
 struct call;
 bool clients_paused(const struct clients *c, const struct call *call);
+
+/* clients_gate.c: the databases that tools have closed. Call the first function with each new view. */
+void clients_set_gates(struct clients *c, const struct ring_gate gates[RING_GATES]);
+bool clients_has_gate(const struct clients *c, uint64_t token);
+/* The error for this command, or NULL. */
+const char *clients_gate_refusal(const struct call *call);
+/* A tool may know of a view that this worker has not read yet. If there is one, the connection stalls until then. */
+bool clients_await_gates(struct clients *c, struct conn *conn);
 
 /* Do something among this worker's connections for a client of a sibling: the words (packed.h) name it.
  * Text for the asker is appended. -ERR_INVAL: there is no such thing; -ERR_NOMEM. */

@@ -106,6 +106,7 @@ enum blocking_end {
     BLOCKING_TIMEOUT, /* it gets a null reply */
     BLOCKING_ERROR,   /* it gets UNBLOCKED */
     BLOCKING_ACL,     /* it gets UNBLOCKED, because its user's rules have changed */
+    BLOCKING_GATED,   /* it gets READONLY, because an import has begun */
     BLOCKING_DENIED,  /* it gets NOPERM, because its user may no longer run the command */
     BLOCKING_CLOSE    /* the connection is closed without a reply */
 };
@@ -127,6 +128,7 @@ struct conn {
     struct loop_watch watch;
     struct loop_timer stuck; /* runs during the handshake, and during most stalls */
     uint64_t id;
+    uint64_t gate; /* the token with which a tool has entered a closed database, or 0 */
     enum clients_port port;
     bool as_replica;         /* it came through replica_port, which reports that role */
     bool unix_socket;        /* never under TLS, as in Redis */

@@ -319,6 +319,9 @@ struct engine {
      * is the error reply. -ERR_BUSY: another one is in progress. Called only while this node is a member of a ring. May be NULL. */
     int (*pause_cluster)(void *arg, uint64_t token, const struct engine_pause *pause);
 
+    /* Has gossipd published a view after `view`? May be NULL. */
+    bool (*has_newer_view)(void *arg);
+
     /* `pause` of shm/board.h, which outlives this worker. May be NULL. */
     _Atomic uint64_t *cluster_pause;
 

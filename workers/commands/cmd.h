@@ -23,6 +23,9 @@ void cmd_info_in_script(const struct engine *engine, uint32_t database, uint32_t
 /* Is this a name that a connection may have? */
 bool cmd_name_ok(struct slice name);
 
+/* CW.IMPORT GATE or CW.RESTORE GATE, with 5 arguments. `kind` is "import" or "restore". */
+enum call_result cmd_admin_gate(struct call *call, const char *kind);
+
 /* Name the connection; replies the error and returns false if the name is not allowed. */
 bool cmd_set_name(struct call *call, struct slice name);
 

@@ -69,6 +69,43 @@ static uint64_t changed_databases(struct call *call)
     return ACL_ALL_DATABASES;
 }
 
+/* COMMAND GATE action token databases. gossipd carries out all actions but ENTER. */
+enum call_result cmd_admin_gate(struct call *call, const char *kind)
+{
+    char words[WORDS_MAX];
+    int64_t token, databases;
+
+    if (!call_int64(call, 3, &token) || !call_int64(call, 4, &databases) || token < 0 ||
+        databases < 0 || databases >> LIMIT_DATABASES != 0)
+        return call_not_integer(call);
+    if (!call_require_databases(call, (uint64_t)databases))
+        return CALL_DONE;
+    if (call_is(call, 2, "enter")) {
+        bool is_closed = clients_has_gate(call->clients, (uint64_t)token);
+
+        if (!is_closed && clients_await_gates(call->clients, call->conn))
+            return CALL_AGAIN;
+        if (is_closed)
+            call->conn->gate = (uint64_t)token;
+        resp_text(call_out(call), is_closed                       ? "OK"
+                                  : engine_has_ring(call->engine) ? "OPEN"
+                                                                  : "WAIT");
+        return CALL_DONE;
+    }
+    if (call_is(call, 2, "open"))
+        call->conn->gate = 0;
+    int len = snprintf(words, sizeof words, "gate%c%s%c%.*s%c%lld%c%lld", 0, kind, 0,
+                       call_printable(call->argv[2], 16), (const char *)call->argv[2].data, 0,
+                       (long long)token, 0, (long long)databases);
+
+    return cmd_admin_send(call, slice_of(words, (size_t)len + 1), answer_admin);
+}
+
+enum call_result cmd_cw_import_gate(struct call *call)
+{
+    return cmd_admin_gate(call, "import");
+}
+
 enum call_result cmd_cw_cluster(struct call *call)
 {
     char words[WORDS_MAX];

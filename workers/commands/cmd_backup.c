@@ -445,6 +445,8 @@ enum call_result cmd_cw_restore(struct call *call)
         return CALL_DONE;
     uint32_t verb = first_for_leader(call);
 
+    if (call->argc == 5 && call_is(call, 1, "gate"))
+        return cmd_admin_gate(call, "restore");
     if (call_is(call, 1, "scripts"))
         return scripts_restore(call);
     if (call_is(call, 1, "database"))

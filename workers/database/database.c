@@ -395,6 +395,8 @@ static void reply_to_cancelled(struct pending *p, struct resp_out *out)
         call_fail(
             p, out, "%s",
             command_denial(p->conn->user, command_at(p->command), p->conn->block.verdict, text));
+    else if (p->conn->block.end == BLOCKING_GATED)
+        call_fail(p, out, DATA_IMPORTING);
     else if (p->conn->block.end == BLOCKING_ERROR)
         call_fail(p, out, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
     else if (p->conn->block.end == BLOCKING_ACL)

@@ -151,6 +151,21 @@ static enum call_result postpone(struct conn *conn)
     return CALL_AGAIN;
 }
 
+/* A tool may just have opened the gate. */
+static enum call_result reject_at_gate(struct call *call)
+{
+    if (clients_await_gates(call->clients, call->conn))
+        return CALL_AGAIN;
+    call->conn->postponed = false;
+    call->conn->scripts.check = SCRIPT_UNCHECKED;
+    return reject(call, clients_gate_refusal(call));
+}
+
+static bool is_gated(const struct call *call)
+{
+    return call->clients->gated != 0 && clients_gate_refusal(call) != NULL;
+}
+
 /* Full write buffers stop only the commands that would fill them further. */
 static bool needs_write_buffers(const struct call *call)
 {
@@ -180,6 +195,8 @@ static enum call_result run_again(struct call *call)
         verdict = command_check_acl(call);
         conn->rules_changed = false;
     }
+    if (verdict == ACL_ALLOWED && is_gated(call) && command_has_not_begun(conn))
+        return reject_at_gate(call);
     if (verdict == ACL_ALLOWED && clients_paused(call->clients, call) &&
         command_has_not_begun(conn))
         return postpone(conn);
@@ -237,6 +254,8 @@ enum call_result command_run(struct conn *conn, uint32_t argc, const struct slic
         return reject_while_subscribed(&call);
     if (conn->port == CLIENTS_WORKER && may_redirect(&call) && route_moved(&call))
         return rejected(&call);
+    if (is_gated(&call))
+        return reject_at_gate(&call);
     if (clients_paused(c, &call))
         return postpone(conn);
     if (c->pressure && needs_write_buffers(&call))

@@ -157,6 +157,7 @@ struct data_txn {
 
     /* The transaction has advanced an import, so the error of any command fails all of it. */
     bool imports;
+    bool hides_expired; /* a client's command runs during an import */
 
     bool skips_due; /* a step of expiry has skipped a locked key */
 

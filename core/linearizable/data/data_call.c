@@ -100,6 +100,23 @@ static bool has_room(struct data_call *call)
     return data_call_error(call, DATA_OOM);
 }
 
+/* An import would overwrite a client's write, or delete it with the next snapshot. */
+static bool passes_import(struct data_call *call)
+{
+    struct data_txn *txn = call->txn;
+    bool is_client = data_state_is_importing(&txn->state) && !txn->imports;
+
+    txn->hides_expired = is_client;
+    if (!is_client || !call->command->writes || data_call_runs_in_import(call->command->flags))
+        return true;
+    /* The end of the import may be acknowledged, and still be prepared in this shard. */
+    if (!data_shard_use_scripts(txn))
+        return false;
+    if (!txn->in_script)
+        data_script_fail(txn, -ERR_DENIED, DATA_IMPORTING);
+    return data_call_error(call, DATA_IMPORTING);
+}
+
 int data_execute(struct data_txn *txn, const struct data_command *command, uint32_t argc,
                  const struct slice *argv, struct resp_out *reply)
 {
@@ -119,7 +136,8 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
     data_txn_start_command(txn);
     txn->command_reply = reply;
     txn->reads = command->flags & CMD_READONLY;
-    if (check(&call) && (!txn->full || has_room(&call)))
+    if (check(&call) && (txn->state.config.import.until_ms == 0 || passes_import(&call)) &&
+        (!txn->full || has_room(&call)))
         command->run(&call);
     if (command->flags & (CMD_WRITE | CMD_KEYSPACE | CMD_COORDINATION)) {
         if (txn->declares_dependencies)

@@ -6,6 +6,7 @@
 #ifndef CLOCKWISE_CORE_DATA_DATA_CALL_H
 #define CLOCKWISE_CORE_DATA_DATA_CALL_H
 
+#include "core/command/command_table.h"
 #include "core/linearizable/data/data_key.h"
 #include "core/linearizable/data/data_options.h"
 
@@ -18,6 +19,18 @@
     "ERR the command or transaction reads or writes too much; nothing was changed. "               \
     "Split it up, or read in pages with SCAN, HSCAN, SSCAN, ZSCAN or a range"
 #define DATA_WRONG_TYPE "WRONGTYPE Operation against a key holding the wrong kind of value"
+#define DATA_IMPORTING                                                                             \
+    "READONLY clockwise import is filling this database: wait for it, or end it with Ctrl-C. If "  \
+    "it has stopped, run clockwise import --end"
+
+/* Does a write with these flags run while an import fills the database? Flushes, settings and the import's own commands do, and
+ * holders can keep or release their locks. */
+static inline bool data_call_runs_in_import(uint64_t flags)
+{
+    return flags & (CMD_FLUSHES | CMD_SETTINGS) ||
+           (flags & CMD_FREES && flags & (CMD_ADMIN | CMD_COORDINATION));
+}
+
 #define DATA_LOADING                                                                               \
     "LOADING this database is being restored from a backup; if that was interrupted, run "         \
     "clockwise restore again"

@@ -58,6 +58,7 @@ void data_cmd_import_advance(struct data_call *call)
         !require(txn, is_new || data_state_is_importing(state), ENDED))
         return;
     txn->imports = true;
+    txn->hides_expired = false;
     state->config.import =
         (struct data_import){(uint64_t)next, ms > 0 ? state->time_ms + (uint64_t)ms : 0};
     data_txn_put(txn, data_row_space(&key, DATA_SPACE_IMPORT), &argv[5], 1);

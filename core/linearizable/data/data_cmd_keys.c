@@ -84,6 +84,7 @@ void data_cmd_flushdb(struct data_call *call)
     /* The import's position would no longer describe the keys. */
     if (data_state_is_importing(state) && !call->txn->imports) {
         state->config.import.until_ms = 0;
+        call->txn->hides_expired = false;
         data_txn_save_state(call->txn);
     }
     if (state->keys > 0 || state->loading)

@@ -111,7 +111,7 @@ static void advance(struct iterator *it)
         load_remote(it);
         return;
     }
-    if (is_live(it) || it->deleted == LIMIT_DATA_STEP) {
+    if (is_live(it) || it->deleted == LIMIT_DATA_STEP || it->txn->hides_expired) {
         move(it, NULL);
         return;
     }

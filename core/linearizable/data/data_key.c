@@ -137,7 +137,8 @@ bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *k
         return false;
     }
     if (data_key_has_ended(txn, &head) && !txn->keeps_expired) {
-        data_key_remove(txn, key->id, &head, name, DATA_KEY_EXPIRED);
+        if (!txn->hides_expired)
+            data_key_remove(txn, key->id, &head, name, DATA_KEY_EXPIRED);
         return false;
     }
     key->head = head;

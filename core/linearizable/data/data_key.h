@@ -27,10 +27,11 @@ struct data_key {
     uint8_t inline_value[DATA_CHUNK];
 };
 
-/* The time that decides what has expired. During an import only the source decides that, because a renewal may be on the way. */
+/* The time that decides what has expired. During an import only the source deletes a key, because a renewal may be on the way.
+ * Until then, the key is only hidden from clients. */
 static inline uint64_t data_key_expiry_time(const struct data_txn *txn)
 {
-    return data_state_is_importing(&txn->state) ? 0 : txn->state.time_ms;
+    return data_state_is_importing(&txn->state) && !txn->hides_expired ? 0 : txn->state.time_ms;
 }
 
 static inline bool data_key_is_expired(const struct data_txn *txn, uint64_t expiry_ms)
@@ -42,7 +43,8 @@ static inline bool data_key_is_expired(const struct data_txn *txn, uint64_t expi
 static inline bool data_key_has_ended(const struct data_txn *txn, const struct data_head *head)
 {
     return data_key_is_expired(txn, head->expiry_ms) ||
-           (data_key_is_expired(txn, head->last_field_ms) && txn->keyspace->remote == NULL);
+           (data_key_is_expired(txn, head->last_field_ms) &&
+            (txn->keyspace->remote == NULL || txn->hides_expired));
 }
 
 static inline void data_key_count_expired_fields(struct data_txn *txn, uint64_t count)
@@ -58,7 +60,7 @@ void data_key_expire_fields(struct data_txn *txn, struct hash128 id, struct data
 void data_key_index_staged(struct data_txn *txn, uint64_t epoch, struct hash128 id,
                            const struct data_head *head);
 
-/* Fill *key and return whether the key exists. Deletes the key if it has expired. */
+/* Fill *key and return whether the key exists. Deletes the key if it has expired, unless an import is active. */
 bool data_key_lookup(struct data_txn *txn, struct slice name, struct data_key *key);
 
 /* Count a lookup as a hit, or as a miss, which emits "keymiss". A command does so once for each key that it reads. */

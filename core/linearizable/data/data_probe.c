@@ -149,6 +149,7 @@ static struct data_txn *begin_dry_run(struct dry_run *run, struct data_txn *pare
     *run = (struct dry_run){.txn = {.state = parent->state,
                                     .keyspace = &run->keyspace,
                                     .effects = &run->effects,
+                                    .imports = parent->imports,
                                     .read_limit = UINT64_MAX},
                             .parent = parent,
                             .keyspace = {.context = run,

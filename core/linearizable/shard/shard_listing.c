@@ -86,8 +86,9 @@ bool shard_listing_start(struct data_txn *txn, struct hash128 from,
     uint64_t count = (uint64_t)options->count;
     struct data_row_key key;
 
-    /* After FLUSHDB, the view has all keys. */
-    if (txn->state.epoch != 0 || s->protocol < PROTOCOL_BOUNDED_READS || s->host.suspend == NULL)
+    /* After FLUSHDB, the view has all keys. A shard's list lacks the expired ones, which an import needs. */
+    if (txn->state.epoch != 0 || txn->imports || s->protocol < PROTOCOL_BOUNDED_READS ||
+        s->host.suspend == NULL)
         return false;
     if (t->runner == GROUP_RUNNERS) {
         t->miss = SHARD_TOO_LONG;

@@ -252,6 +252,7 @@ static void list(const struct shard_call *c)
     const struct data_scan_options filter = {.pattern = r.has_pattern ? &pattern : NULL,
                                              .type = r.has_type ? &type : NULL};
 
+    txn->hides_expired = data_state_is_importing(&txn->state);
     shard_call_answer(c, SHARD_DONE);
     bool more = data_txn_seek(txn, prefix, data_row_head(&at, txn->state.epoch, r.from), &row);
 
@@ -262,9 +263,10 @@ static void list(const struct shard_call *c)
         if (count > 0 && (count >= group_min(c->step.rows, SHARD_PAGE_ROWS) ||
                           resp_len(c->reply) >= r.bytes || txn->bytes_read >= SHARD_PAGE_BYTES))
             break;
-        bool deleted = data_key_has_ended(txn, &head) && expires(txn, &row);
+        bool has_ended = data_key_has_ended(txn, &head);
+        bool deleted = has_ended && !txn->hides_expired && expires(txn, &row);
 
-        key.type = deleted ? DATA_NONE : head.type;
+        key.type = has_ended ? DATA_NONE : head.type;
         list_key(c, &filter, r.counts, &key);
         more = deleted
                    ? data_txn_seek(txn, prefix, data_row_head(&at, txn->state.epoch, key.id), &row)

@@ -155,7 +155,9 @@ static uint64_t time_of_owner(const struct shard_txn *t, struct slice name)
 {
     const struct shard_participant *owner = t->by_shard[data_shard_of_key(name, t->bits)];
 
-    if (GROUP_BUG(SHARD_FIELDS_BY_COORDINATOR))
+    /* During an import no shard deletes a field, so the coordinator may hide it by its own time. */
+    if (GROUP_BUG(SHARD_FIELDS_BY_COORDINATOR) ||
+        (t->leader.txn != NULL && t->leader.txn->hides_expired))
         return t->time_ms;
     if (owner == NULL || owner->grant.time_ms < owner->grant.config.import.until_ms)
         return 0;

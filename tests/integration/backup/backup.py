@@ -13,7 +13,7 @@ from typing import Callable
 
 from lib import BUILD, Cluster, Error, case, equal, eventually, finish
 from lib_backup import (MARKER, Command, Ledger, call, command_line, connect, contents, path, revision, run, running,
-                        same, siblings, tool, write)
+                        same, siblings, stored_keys, tool, write)
 
 source = Cluster(nodes=3, workers=2, options=["partitions=8", "databases=4"])
 target = Cluster(nodes=1, workers=1, options=["partitions=16", "databases=3"])
@@ -176,7 +176,7 @@ def an_interrupted_restore_shows_no_half_database_and_can_be_repeated() -> None:
     with connect(TO, 1) as waiter:
         waiter.send("BLPOP", "queue", 0)
         with running(TO, "restore", "--rate", "1kb", BACKUP):
-            eventually("restored keys", lambda: call(TO, 0, "DBSIZE") > 1)
+            eventually("restored keys", lambda: stored_keys(TO) > 1)
         assert str(waiter.read_inner()).startswith("LOADING")
     for words in (("GET", "timed"), ("SET", "lock", 1, "NX"), ("EVAL", "return redis.call('DBSIZE')", 0)):
         assert "LOADING" in str(call(TO, 1, *words)), words

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Iterable
 
 from lib import BUILD, Cluster, Error, case, equal, eventually, finish
-from lib_backup import Command, call, path, running, same, tool, write
+from lib_backup import Command, call, path, running, same, stored_keys, tool, write
 
 OPTIONS = ["partitions=8", "databases=1", "suspicion_timeout=1s", "probe_interval=200ms"]
 SLOW_REPAIR = ["hint_rate=50", "repair_interval=1h"]
@@ -72,7 +72,8 @@ def an_interrupted_restore_of_large_collections_is_repeated() -> None:
     tool(FROM, "backup", path("full"), says="database 0: 4 keys")
     tool(FROM, "backup", "--verify", path("full"), says="database 0: 4 keys")
     with running(TO, "restore", "--rate", "10kb", path("full")):
-        eventually("some keys", lambda: len(call(TO, 0, "KEYS", "*")) > 1)
+        eventually("some keys", lambda: stored_keys(TO) > 1)
+    eventually("it is open, as during an upgrade", lambda: call(TO, 0, "CW.RESTORE", "GATE", "OPEN", 0, 1) == b"OK")
     write(TO, 0, adding("ZADD", "small", range(700)) + [("HSET", "hash", "stray", 1)])
     tool(TO, "restore", path("full"))
     same(contents(TO), contents(FROM))

@@ -80,6 +80,12 @@ def write(port: int, database: int, commands: Sequence[Command]) -> None:
     equal(errors[:1], [])
 
 
+def stored_keys(port: int) -> int:
+    """The keys in this node's replicas of database 0, also while a restore keeps clients out."""
+    with Redis(port) as client:
+        return int(client.info("keyspace").get("db0", "keys=0").split(",")[0].removeprefix("keys="))
+
+
 def shard(port: int, database: int, count: int) -> None:
     line = [os.path.join(BUILD, "clockwise"), "-p", str(port), "database", "shard", str(database), str(count)]
 

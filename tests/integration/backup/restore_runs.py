@@ -61,27 +61,32 @@ def abort_opens_a_loading_database_and_deletes_no_key_that_clients_can_read() ->
     tool(PORT, "restore", "--abort", "--replace")
     equal(call(PORT, 3, "DBSIZE"), 0)
     for words, left in [([], 1), (["--replace"], 0)]:
-        interrupt(0, "--db", "0", "--replace")
-        write(PORT, 0, [("SET", "meanwhile", 1)])
+        with running(PORT, "restore", ARCHIVE, "--db", "0", "--replace", "--rate", "1"):
+            eventually("the marker is set", lambda: call(PORT, 0, "CW.RESTORE", "GET", MARKER))
+        write(PORT, 0, [("CW.RESTORE", "PUT", "meanwhile", 0, 0, 1)])
         tool(PORT, "restore", "--abort", *words, says="database 0: the restore is aborted")
         equal(run(PORT, 0, [("EXISTS", MARKER), ("EXISTS", "meanwhile")]), [0, left])
 
 
 @case
-def a_flush_just_before_the_end_fails_the_restore_of_database_0() -> None:
-    write(PORT, 0, [("SET", f"key:{i}", "v" * 5000) for i in range(400)])
-    tool(PORT, "backup", path("flushed"))
+def a_flush_just_before_the_end_fails_the_restore_of_a_database_0_that_cannot_be_closed() -> None:
+    old = Cluster(nodes=1, workers=1, options=["partitions=8", "allow_flush=yes", "protocol_max=9"])
+    port = old.port(1)
+    write(port, 0, [("SET", f"key:{i}", "v" * 5000) for i in range(400)])
+    tool(port, "backup", path("flushed"))
     for rate in ("2mb", "500kb", "100kb", "20kb"):  # until the tool is stopped in time
-        write(PORT, 0, [("FLUSHDB",)])
-        with running(PORT, "restore", path("flushed"), "--db", "0", "--replace", "--rate", rate) as restore:
-            eventually("a key has arrived", lambda: call(PORT, 0, "KEYS", "key:*"))
+        write(port, 0, [("FLUSHDB",)])
+        with running(port, "restore", path("flushed"), "--db", "0", "--replace", "--rate", rate) as restore:
+            eventually("a key has arrived", lambda: call(port, 0, "KEYS", "key:*"))
             restore.send_signal(signal.SIGSTOP)
-            if len(call(PORT, 0, "KEYS", "key:*")) == 400:
+            if len(call(port, 0, "KEYS", "key:*")) == 400:
                 continue
-            write(PORT, 0, [("FLUSHDB",)])
+            write(port, 0, [("FLUSHDB",)])
             restore.send_signal(signal.SIGCONT)
             output = restore.communicate(timeout=240)[0]
             assert restore.returncode == 1 and "cancelled by FLUSHDB" in output, output
+            assert "keep clients away" in output, output
+            old.destroy()
             return
     raise AssertionError("each restore had loaded all keys before it was stopped")
 

@@ -110,7 +110,7 @@ def an_interrupted_replace_remembers_whether_the_cluster_had_keys() -> None:
         if had_keys:
             admin("SET", "private", "live")
         with running(TO, "restore", "-a", "old", "--replace", "--rate", "1", BACKUP):
-            eventually("the marker", lambda: admin("EXISTS", MARKER))
+            eventually("the marker", lambda: admin("CW.RESTORE", "GET", MARKER))
         restore("--replace", BACKUP)
         equal(admits("shop", "secret"), not had_keys)
 

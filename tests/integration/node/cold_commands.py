@@ -108,6 +108,7 @@ command info get; command list; config get maxmemory; config resetstat; config r
 latency doctor; latency graph command; latency histogram get; latency history command; latency latest; latency reset
 memory doctor; memory malloc-stats; memory purge; memory stats; slowlog get; slowlog len; slowlog reset
 module list; module load none; module loadex none; module unload none
+cw.import gate enter 1 1
 cw.after none; cw.backup none; cw.restore none none; cw.cluster plan; cw.compact status; cw.help; cw.shard; cw.token
 cluster addslots 1; cluster addslotsrange 1 2; cluster bumpepoch; cluster count-failure-reports none; cluster delslots 1
 cluster delslotsrange 1 2; cluster failover; cluster flushslots; cluster forget none; cluster info; cluster keyslot k

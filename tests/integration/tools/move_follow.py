@@ -27,6 +27,15 @@ def Follower(*words, **options):
     return lib_move.Follower(cluster, *words, **options)
 
 
+def plant(target, key):
+    """Sets a key that the source lacks, which no client can do. The import keeps its token and its position."""
+    def is_set():
+        token, _, position = target("CW.IMPORT", "STATUS")
+        return target.pipeline([("MULTI",), ("CW.IMPORT", "ADVANCE", token, 1, 300000, position), ("SET", key, 1),
+                                ("CW.IMPORT", "ADVANCE", 1, token, 300000, position), ("EXEC",)])[-1] == ["OK"] * 3
+    eventually("the key is set", is_set)
+
+
 @contextlib.contextmanager
 def writing(port, numbers):
     """Writes that show if they are lost, repeated or reordered. The keys a and b always have the sum 0."""
@@ -157,8 +166,9 @@ def a_batch_keeps_expired_fields_and_fails_whole_with_one_command():
         with ours(number) as target:
             batch(600000, ("DEL", "h"), ("HSET", "h", *range(size)), ("HPEXPIREAT", "h", 5, "FIELDS", 1, 0),
                   ("HSETEX", "h", "PXAT", 5, "FIELDS", 1, 2, "v"))
-            batch(600000, ("RESTORE", "h", 5, target("DUMP", "h"), "REPLACE", "ABSTTL"))
-            equal(target("HPTTL", "h", "FIELDS", 2, 0, 2), [0, 0])
+            equal(target("HPTTL", "h", "FIELDS", 2, 0, 2), [-2, -2])
+            batch(600000, ("RESTORE", "h", 5, batch(600000, ("DUMP", "h"))[1], "REPLACE", "ABSTTL"))
+            equal([target("EXISTS", "h"), batch(600000, ("HPTTL", "h", "FIELDS", 2, 0, 2))[1]], [0, [0, 0]])
             failure = batch(600000, ("HDEL", "h", 2), ("INCR", "h"))
             assert isinstance(failure, Error) and "because of INCR: WRONGTYPE" in str(failure), failure
             equal(batch(600000, ("PERSIST", "h"), ("HPEXPIREAT", "h", FAR, "FIELDS", 1, 2)), ["OK", 1, [1]])
@@ -194,7 +204,7 @@ def neither_a_flush_nor_an_empty_restart_deletes_what_only_the_target_has():
         target("FUNCTION", "LOAD", library("own", 1))
         with Follower(url(port), "--all-databases") as tool:
             tool.catch_up(source, 1, "flushed")
-            unused("SET", "own", 1)
+            plant(unused, "own")
             fill(source, [("FLUSHALL",), ("FUNCTION", "FLUSH")])
             tool.catch_up(source, 1)
             first.close()
@@ -316,7 +326,7 @@ def what_cannot_be_followed_ends_with_the_cause_and_the_alternative():
                              (("LPUSH", "clash", 1), "WRONGTYPE")):
             with Follower(url(port, 0, "replica:pw@"), "--db", 1, *login) as tool:
                 tool.catch_up(source, 1)
-                target("SET", "clash", 1)
+                plant(target, "clash")
                 source(*words)
                 tool.ends(1, cause, "without --follow")
 

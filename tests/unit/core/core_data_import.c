@@ -1,4 +1,4 @@
-/* CW.IMPORT: the token, the position, and suspended expiry. */
+/* CW.IMPORT: the token, the position, refused writers, and hidden keys. */
 #include "tests/unit/kit/data_test_kit.h"
 
 static struct data_leader leader;
@@ -36,18 +36,27 @@ static void a_batch_takes_effect_once_and_in_order(void **state)
     expect("DBSIZE", ":1");
 }
 
-static void no_key_expires_until_the_import_lapses(void **state)
+static void expired_keys_are_hidden_and_stay_until_the_import_lapses(void **state)
 {
     (void)state;
     start_import();
-    expect("SET renewed v PX 10", "+OK");
-    expect("SET late v", "+OK");
-    expect("PEXPIREAT late 5", ":1");
+    begin();
+    execute("CW.IMPORT ADVANCE 7 8 1000 next");
+    execute("SET renewed v PX 10");
+    execute("SET late v");
+    execute("PEXPIREAT late 5");
+    assert_string_equal(finish(), "+OK\r\n+OK\r\n+OK\r\n:1\r\n");
     db.leader.now_ms += 999;
     assert_int_equal(data_expire_step(database_begin(&db), 100), START_MS + 1000);
     assert_int_equal(database_end(&db), 0);
-    expect("PTTL late", ":0");
-    expect("PEXPIRE renewed 5000", ":1");
+    expect("EXISTS late renewed", ":0");
+    expect("KEYS *", "*0");
+    expect("RANDOMKEY", "$-1");
+    begin();
+    execute("CW.IMPORT ADVANCE 8 7 1 next");
+    execute("PTTL late");
+    execute("PEXPIRE renewed 5000");
+    assert_string_equal(finish(), "+OK\r\n:0\r\n:1\r\n");
     db.leader.now_ms++;
     expect("EXISTS late renewed", ":1");
     expect("CW.IMPORT STATUS", "*3\r\n:7\r\n:0\r\n$0\r\n");
@@ -55,6 +64,17 @@ static void no_key_expires_until_the_import_lapses(void **state)
     data_rewind_time(database_begin(&db));
     assert_int_equal(database_end(&db), 0);
     assert_non_null(strstr(run_batch("CW.IMPORT ADVANCE 7 8 1000 next"), "has ended"));
+}
+
+static void clients_write_only_after_the_import(void **state)
+{
+    (void)state;
+    start_import();
+    begin();
+    execute("SET k v");
+    assert_non_null(strstr(finish(), "-READONLY"));
+    expect("CW.IMPORT ADVANCE 7 8 0 end", "+OK");
+    expect("SET k v NX", "+OK");
 }
 
 static void only_a_flush_by_a_client_ends_the_import(void **state)
@@ -88,7 +108,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         DATA_TEST(a_batch_takes_effect_once_and_in_order),
-        DATA_TEST(no_key_expires_until_the_import_lapses),
+        DATA_TEST(expired_keys_are_hidden_and_stay_until_the_import_lapses),
+        DATA_TEST(clients_write_only_after_the_import),
         DATA_TEST(only_a_flush_by_a_client_ends_the_import),
         DATA_TEST(the_state_row_ends_in_the_token_and_the_deadline),
     };

@@ -107,7 +107,15 @@ bool job_open(struct job *job, struct pipeline *p)
         return fail_to_connect(job, p);
     p->client.timeout_ms = job->timeout_ms != 0 ? job->timeout_ms : TIMEOUT_MS;
     p->max_reply = LIMIT_FRAME;
-    return true;
+    return job_enter_gate(job, p);
+}
+
+bool job_enter_gate(struct job *job, struct pipeline *p)
+{
+    int rc = job->gate.token != 0 ? gate_call(p, &job->gate, "ENTER", NULL) : 0;
+
+    return rc == 0 ||
+           job_fail(job, "database 0: %s", rc == -ERR_NOTFOUND ? JOB_CANCELLED : p->client.why);
 }
 
 void job_note_error(struct job *job, const struct reply *reply)
@@ -118,7 +126,16 @@ void job_note_error(struct job *job, const struct reply *reply)
 
 bool job_lost_connection(struct job *job, const struct pipeline *p)
 {
-    return job_fail(job, "lost the connection to %s: %s", p->address, p->client.why);
+    struct pipeline fresh;
+    bool is_cancelled = false;
+
+    if (job->gate.token != 0) {
+        is_cancelled = pipeline_open(&fresh, job->conf) == 0 &&
+                       gate_call(&fresh, &job->gate, "ENTER", NULL) == -ERR_NOTFOUND;
+        pipeline_close(&fresh);
+    }
+    return is_cancelled ? job_fail(job, "database 0: " JOB_CANCELLED)
+                        : job_fail(job, "lost the connection to %s: %s", p->address, p->client.why);
 }
 
 static void request_info(struct pipeline *p)

@@ -5,7 +5,7 @@
 
 #include "core/object/object_backup.h"
 #include "tools/backup/format/backup_files.h"
-#include "tools/lib_pipeline.h"
+#include "tools/lib_gate.h"
 #include "tools/lib_progress.h"
 #include "tools/lib_subcommand.h"
 
@@ -15,6 +15,8 @@
 #define JOB_MARKER_FOUND                                                                           \
     "a restore of this cluster is unfinished. If it has stopped, run clockwise restore again, or " \
     "end it with clockwise restore --abort"
+
+#define JOB_CANCELLED "this restore was cancelled by FLUSHDB, FLUSHALL, --abort or another restore"
 
 #define JOB_DEFAULT_RATE (100u << 20)
 #define JOB_WINDOW_MOST  ((size_t)8 << 20)
@@ -88,6 +90,7 @@ struct job {
     /* Of a restore. The function sees each block that is verified. It returns 0, -ERR_NOMEM or -ERR_FORMAT. */
     int (*inspect)(const struct archive_file *file, struct slice records);
     uint64_t expired_keys;
+    struct gate_request gate; /* while it has a token, each new connection enters it */
 
     _Atomic bool has_advanced;         /* a step has moved data */
     _Atomic uint64_t failing_since_us; /* 0: the last step has succeeded */
@@ -131,6 +134,9 @@ void job_begin_command(struct job *job, const char *name, uint32_t database, uin
 
 /* Open another connection. Close it in either case. */
 bool job_open(struct job *job, struct pipeline *p);
+
+/* Tie a connection to job->gate, so that the node closes it if the restore is aborted. */
+bool job_enter_gate(struct job *job, struct pipeline *p);
 
 /* Read a reply. False if the connection has failed. A backup replaces job->node for up to --retry-for, counts that in
  * job->reconnects, and repeats its pending requests. The nodes may execute the first copies at any later time. */

@@ -28,6 +28,8 @@ static uint32_t into = NO_DATABASE;
 
 struct plan {
     int64_t run, marker;
+    bool expects_empty;  /* the run is new, and replaces nothing */
+    uint64_t last_abort; /* before the files were verified */
     struct restore_status status[LIMIT_DATABASES];
     struct restore_source sources[LIMIT_DATABASES];
     struct expired_keys expired[LIMIT_DATABASES];
@@ -235,6 +237,7 @@ static bool make_plan(struct plan *plan)
         return true;
     if (!check_empty(plan, &empty))
         return false;
+    plan->expects_empty = !job.replace;
     run |= (job.only != 0 ? RESTORE_RUN_SELECTIVE : 0) |
            (job.replace && empty ? 0 : RESTORE_RUN_ORDINARY);
     do
@@ -277,7 +280,8 @@ static bool select_point(struct plan *plan, const struct resp_client_conf *node)
 {
     uint32_t chains = job.only != 0 ? job.only | 1u << POINT_SCRIPTS : POINT_ALL_CHAINS;
 
-    if (!job_connect(&job, node) || !read_runs(plan))
+    if (!job_connect(&job, node) || !restore_abort_read_last(&job, targets(), &plan->last_abort) ||
+        !read_runs(plan))
         return false;
     if (find_run(plan, DATA_RESTORE_LOADING, 0, 0) != 0)
         recovery.is_unfinished = is_unfinished;
@@ -400,6 +404,27 @@ static bool load_database(struct plan *plan, uint32_t database)
     return true;
 }
 
+/* An abort finds no run while the files are verified, and clients can write until database 0 is closed. */
+static bool confirm_plan(const struct plan *plan)
+{
+    uint64_t last_abort;
+    bool exist = false;
+
+    if (!restore_abort_read_last(&job, targets(), &last_abort))
+        return false;
+    if (last_abort > plan->last_abort)
+        return job_fail(&job, "this restore was cancelled by --abort");
+    if (!restores_objects())
+        return true;
+    if (!restore_objects_close(&job))
+        return job_fail(&job,
+                        "database 0 may be closed: run the same command again, or with --abort");
+    if (!plan->expects_empty || (restore_objects_exist(&job, &exist) && !exist))
+        return true;
+    restore_objects_open(&job);
+    return exist && refuse_data(0, false);
+}
+
 static bool carry_out(struct plan *plan)
 {
     bool available = restores_objects();
@@ -451,13 +476,15 @@ static bool restore_all(const struct subcommand_call *call)
 
     if (!select_point(plan, &call->node) || !make_plan(plan) ||
         !check_users(plan->run & RESTORE_RUN_REPLACES && plan->run & RESTORE_RUN_ORDINARY,
-                     job.has_catalog))
+                     job.has_catalog) ||
+        !confirm_plan(plan))
         return job_fail(&job, "nothing was written");
     bool loaded = carry_out(plan);
     bool others_restored = loaded && restore_users_apply_others(&users);
 
     /* The data is complete even if the users have failed. */
-    if (!loaded || (restores_objects() && !restore_objects_mark(&job, 0)))
+    if (!loaded || (restores_objects() && !restore_objects_mark(&job, 0)) ||
+        !restore_objects_open(&job))
         return fail_unfinished();
     point_hold_clear(&recovery.hold, &recovery.timeline.points);
     bool ok = finish_users(others_restored);
@@ -594,7 +621,7 @@ const struct subcommand subcommand_restore = {
         "                       --replace then deletes only its keys\n"
         "  --into M             put that database into database M, which must be of its kind\n"
         "  --shift-ttls         give each key and hash field the TTL that it had at the backup\n"
-        "  --abort              end an unfinished restore. A loading database opens empty. An\n"
+        "  --abort              stop or end a restore. A loading database opens empty. An\n"
         "                       available database 0 keeps its keys, unless you add --replace\n"
         "  --skip-users         leave the cluster's users as they are\n"
         "  --users-only         restore only the users, also in a cluster with keys\n"

@@ -15,13 +15,17 @@
 #define RESTORE_RUN_ORDINARY  2 /* unless it replaces, and has found the cluster without keys */
 #define RESTORE_RUN_REPLACES  1
 
-#define RESTORE_CANCELLED                                                                          \
-    "this restore was cancelled by FLUSHDB, FLUSHALL, --abort or another restore"
-
 /* restore_abort.c: end the unfinished restores of the databases in this bit mask. */
 bool restore_abort(struct job *job, uint32_t databases);
 
+/* A number that each abort of these databases changes. */
+bool restore_abort_read_last(struct job *job, uint32_t databases, uint64_t *last);
+
 /* restore_objects.c: an available database 0. */
+
+/* Close the database to clients, which stops any other restore of it, and open it again. */
+bool restore_objects_close(struct job *job);
+bool restore_objects_open(struct job *job);
 
 /* The run in the marker key, or 0. */
 bool restore_objects_run(struct job *job, int64_t *run);

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "base/rand.h"
 #include "core/object/hlc.h"
 #include "core/object/object_backup.h"
 #include "tools/backup/cluster/key_scan.h"
@@ -34,6 +35,34 @@ static void begin_command(struct pipeline *p, const char *verb, struct slice key
     pipeline_text(p, "CW.RESTORE");
     pipeline_text(p, verb);
     pipeline_word(p, key);
+}
+
+/* The gate. */
+
+bool restore_objects_close(struct job *job)
+{
+    job->gate = (struct gate_request){"CW.RESTORE", rand_id() >> 1 | 1, 1};
+    int rc = gate_call(&job->node, &job->gate, "CLOSE", NULL);
+
+    if (rc == 0)
+        return job_enter_gate(job, &job->node);
+    job->gate.token = 0;
+    if (rc != -ERR_VERSION)
+        return job_fail(job, "cannot close " SUBJECT " to clients: %s", job->node.client.why);
+    job_warn(job, "keep clients away from " SUBJECT
+                  ": the cluster cannot close it until its upgrade is finished");
+    return true;
+}
+
+bool restore_objects_open(struct job *job)
+{
+    int rc = job->gate.token != 0 ? gate_call(&job->node, &job->gate, "OPEN", NULL) : 0;
+
+    job->gate.token = 0;
+    if (rc == -ERR_AGAIN)
+        job_warn(job, "some nodes may not serve " SUBJECT " yet: %s", job->node.client.why);
+    return rc == 0 || rc == -ERR_AGAIN ||
+           job_fail(job, "cannot open " SUBJECT ": %s", job->node.client.why);
 }
 
 /* The marker. */
@@ -297,7 +326,7 @@ static bool check_marker(struct loader *l, struct lane *lane)
         return false;
     l->checked_us = clock_mono_us();
     l->misses = run == l->run ? 0 : l->misses + 1;
-    return l->misses < MARKER_MISSES || job_fail(l->job, SUBJECT ": " RESTORE_CANCELLED);
+    return l->misses < MARKER_MISSES || job_fail(l->job, SUBJECT ": " JOB_CANCELLED);
 }
 
 /* All replies for the lane's block have come. */
@@ -359,7 +388,7 @@ static bool confirm_marker(struct job *job, int64_t run)
         ok = read_marker(job, &node, &found);
     }
     pipeline_close(&node);
-    return ok && (found == run || job_fail(job, SUBJECT ": " RESTORE_CANCELLED));
+    return ok && (found == run || job_fail(job, SUBJECT ": " JOB_CANCELLED));
 }
 
 bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift)

@@ -155,9 +155,11 @@ static bool begin_shards(struct loader *l, const struct restore_status *status)
                        restore_rows_count(status, l->run, DATA_RESTORE_LOADING) ==
                    status->shards;
 
+    /* Keys in a database that was flushed meanwhile are those of clients. */
     for (uint32_t i = 0; l->has_begun && i < status->shards; i++)
-        if (status->shard[i].run != l->run && status->shard[i].phase != DATA_RESTORE_NONE)
-            return job_fail(l->job, "database %u: " RESTORE_CANCELLED, l->source->database);
+        if (status->shard[i].phase != DATA_RESTORE_NONE ? status->shard[i].run != l->run
+                                                        : status->keys > 0)
+            return job_fail(l->job, "database %u: " JOB_CANCELLED, l->source->database);
     l->shards = status->shards;
     l->open_shards = 0;
     l->refused = false;

@@ -190,7 +190,8 @@ bool copy_scan(struct copy *c, struct copy_scan *scan, const struct reply **keys
             slice_str("COUNT"), number_format_int64(count, digits),
             slice_str("MATCH"), slice_str(c->match != NULL ? c->match : "")};
 
-        result = copy_call(c, scan->pipe, c->match != NULL ? 6 : 4, words, &reply);
+        result = (scan->call != NULL ? scan->call : copy_call)(
+            c, scan->pipe, c->match != NULL ? 6 : 4, words, &reply);
     }
     struct slice next = reply_at(reply, 0)->text;
 

@@ -34,10 +34,11 @@ void marker_set(struct copy *c, struct slice key)
         copy_fail(c, COPY_STOP, "%s", err_text(-ERR_NOMEM));
         return;
     }
-    *m = (struct marker){.next = c->markers,
-                         .server = {.conf = c->target.conf, .database = c->target.database},
-                         .value = (int64_t)(c->run_id >> 1),
-                         .renewed_us = clock_mono_us()};
+    *m = (struct marker){
+        .next = c->markers,
+        .server = {.conf = c->target.conf, .database = c->target.database, .gate = c->target.gate},
+        .value = (int64_t)(c->run_id >> 1),
+        .renewed_us = clock_mono_us()};
     c->markers = m;
     server_open_lazily(&m->server);
     copy_append(c, &m->name, key.data, min_u64(key.len, COPY_STAGE_PREFIX));

@@ -109,7 +109,7 @@ void follow_target_require_intact(struct follow *f)
 /* Sending a batch may need the lookup connection, so a whole page is added first. */
 static void delete_keys(struct follow *f, struct follow_target *t, const struct follow_source *s)
 {
-    struct copy_scan scan = {.pipe = &t->writer.server.lookup};
+    struct copy_scan scan = {.pipe = &t->writer.server.lookup, .call = writer_call};
     const struct reply *keys;
 
     follow_target_commit_all(f);
@@ -151,7 +151,7 @@ static bool may_flush(const struct follow *f, struct pipeline *p)
 bool follow_target_has_keys(struct follow *f, struct follow_target *t,
                             const struct follow_source *s)
 {
-    struct copy_scan scan = {.pipe = &t->writer.server.lookup};
+    struct copy_scan scan = {.pipe = &t->writer.server.lookup, .call = writer_call};
     const struct reply *keys;
 
     while (copy_scan(f->copy, &scan, &keys)) {
@@ -250,6 +250,12 @@ static void claim(struct follow *f, struct follow_target *t)
     for (int attempt = 0; attempt < CLAIM_ATTEMPTS && inspect(f, t, &token, &resumes); attempt++) {
         if (writer_claim(&t->writer, token, resumes, position_of(f, t))) {
             f->resumes |= resumes;
+            /* Clients could write until now. */
+            if (!resumes && follow_target_has_keys(f, t, NULL))
+                copy_fail(
+                    f->copy, COPY_STOP,
+                    "a client has just written to database %u; stop it, and empty the database",
+                    t->writer.server.database);
             return;
         }
     }
@@ -302,7 +308,8 @@ void follow_target_close_all(struct follow *f, bool keeps_positions)
 
         if (!writer_close(&t->writer, !keeps_positions)) {
             f->copy->disconnected = true;
-            copy_note(f->copy, "no key of database %u expires for up to %u s",
+            copy_note(f->copy,
+                      "database %u refuses writes for up to %u s, or until clockwise import --end",
                       t->writer.server.database, WRITER_LEASE_MS / 1000);
             copy_fail(f->copy, COPY_STOP, "lost the target before the import had ended");
         }

@@ -11,6 +11,7 @@
 #define BATCH_COMMANDS 512
 #define BATCH_BYTES    ((size_t)256 << 10)
 #define POSITION_BYTES ((size_t)1 << 20) /* of all marks of a batch */
+#define END_ATTEMPTS   16
 #define CLOSE_PAUSE_US 250000
 
 /* The token within a batch has the number of its passed marks from this bit on. No run has so many batches. */
@@ -92,6 +93,41 @@ bool writer_read_status(struct writer *w, int64_t *token, struct slice *position
     *token = reply_at(reply, 0)->number;
     *position = reply_at(reply, 2)->text;
     return result == COPY_OK || refused(w);
+}
+
+/* The read runs as a batch, which then puts the token and the position back. So it can pass the batches in flight. */
+enum copy_result writer_call(struct copy *c, struct pipeline *p, size_t count,
+                             const struct slice *words, const struct reply **reply)
+{
+    const struct slice status[] = {slice_str("CW.IMPORT"), slice_str("STATUS")};
+    uint64_t failing_since_us = 0;
+    enum copy_result result;
+
+    while ((result = copy_call(c, p, 2, status, reply)) == COPY_OK) {
+        int64_t token = reply_at(*reply, 0)->number, lease_ms = reply_at(*reply, 1)->number;
+
+        if (lease_ms == 0)
+            return copy_call(c, p, count, words, reply);
+        pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
+        queue_advance(p, token, 1 + (token == 1), lease_ms, slice_str(""), false);
+        pipeline_command(p, count, words);
+        queue_advance(p, 1 + (token == 1), token, lease_ms, reply_at(*reply, 2)->text, false);
+        pipeline_command(p, 1, (const struct slice[]){slice_str("EXEC")});
+        while (result == COPY_OK && p->pending > 0)
+            result = copy_read(c, p, reply);
+        bool is_late = reply_is_error(*reply, STALE_TOKEN) || reply_is_error(*reply, ENDED);
+
+        if (p->pending > 0)
+            pipeline_abort(p, -ERR_CLOSED, "a read has failed");
+        pipeline_cancel(p);
+        if (result != COPY_RETRY && !is_late) {
+            *reply = reply_at(*reply, 1);
+            break;
+        }
+        if (!copy_back_off(c, &failing_since_us))
+            return COPY_STOP;
+    }
+    return result;
 }
 
 /* Each run counts from a random token, so no batch of an earlier run fits. */
@@ -247,7 +283,8 @@ static bool learn_progress(struct writer *w)
         return false;
     if (!is_own_token(w, token)) {
         copy_fail(w->copy, COPY_STOP,
-                  "another import has taken database %u over, or it was restored or recovered",
+                  "another import has taken database %u over, or it was restored, recovered or "
+                  "opened with --end",
                   w->server.database);
         return false;
     }
@@ -377,6 +414,28 @@ static bool try_to_end(struct writer *w)
         return true;
     queue_advance(p, token, w->token + WRITER_WINDOW + 1, 0, slice_str(""), true);
     return pipeline_read(p, &reply) == 0 && reply->type == REPLY_STATUS;
+}
+
+bool writer_end_any(struct writer *w)
+{
+    struct pipeline *p = &w->server.lookup;
+    const struct reply *reply;
+    struct slice position;
+    int64_t token;
+    int attempts = 0;
+
+    /* The new token stops a tool that still runs, unless its next batch comes first. */
+    while (writer_read_status(w, &token, &position) && position.len > 0) {
+        if (++attempts > END_ATTEMPTS) {
+            copy_fail(w->copy, COPY_STOP,
+                      "cannot end the import into database %u: %s; stop its tool",
+                      w->server.database, w->copy->why);
+            break;
+        }
+        queue_advance(p, token, (int64_t)(rand_id() >> 2) + 1, 0, slice_str(""), true);
+        copy_read(w->copy, p, &reply);
+    }
+    return attempts > 0;
 }
 
 bool writer_close(struct writer *w, bool ends)

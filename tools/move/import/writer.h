@@ -16,7 +16,7 @@
 
 #define WRITER_WINDOW 4
 
-/* No key expires for so long after a batch. Afterwards the import has lapsed. */
+/* For so long after a batch, clients cannot write, and no expired key is deleted. Afterwards the import has lapsed. */
 #define WRITER_LEASE_MS 300000
 
 struct writer_batch {
@@ -61,7 +61,14 @@ void writer_send(struct writer *w, struct slice position);
 /* Waits until all batches that were sent are committed. */
 void writer_await(struct writer *w);
 
-/* With `ends`, it ends the import, so that keys expire again. Returns false if the database has not confirmed that. */
+/* With `ends`, it ends the import, so that clients can write. Returns false if the database has not confirmed that. */
 bool writer_close(struct writer *w, bool ends);
+
+/* Like copy_call(), for a read that must also see the expired keys which an active import hides from clients. */
+enum copy_result writer_call(struct copy *c, struct pipeline *p, size_t count,
+                             const struct slice *words, const struct reply **reply);
+
+/* Ends the import of any tool. It needs only `copy` and `server`. Returns whether one was active. */
+bool writer_end_any(struct writer *w);
 
 #endif

@@ -19,6 +19,17 @@ int server_fail(struct server *s, int rc, const char *format, ...)
     return rc;
 }
 
+static int enter_gate(struct server *s, struct pipeline *p)
+{
+    char why[RESP_WHY];
+    int rc = s->gate != NULL ? gate_call(p, s->gate, "ENTER", NULL) : 0;
+
+    if (rc == 0 || p->error != 0)
+        return rc;
+    snprintf(why, sizeof why, "%s", rc == -ERR_NOTFOUND ? SERVER_GATE_OPEN : p->client.why);
+    return pipeline_abort(p, -ERR_UNAVAILABLE, why);
+}
+
 /* Completes pipeline_open() or pipeline_reopen(), whose result is `rc`. A failure is final for `p`. */
 static int select_database(struct server *s, struct pipeline *p, int rc)
 {
@@ -29,11 +40,11 @@ static int select_database(struct server *s, struct pipeline *p, int rc)
     if (rc == -ERR_DENIED && strstr(p->client.why, "unknown command") != NULL)
         return pipeline_abort(p, rc, "the server has no AUTH command");
     if (rc != 0 || s->database == 0)
-        return rc;
+        return rc != 0 ? rc : enter_gate(s, p);
     snprintf(text, sizeof text, "%u", s->database);
     rc = pipeline_call(p, &reply, "SELECT", text, NULL);
     if (rc != 0 || reply->type != REPLY_ERROR)
-        return rc;
+        return rc != 0 ? rc : enter_gate(s, p);
     if (reply_is_error(reply, "NOAUTH"))
         return pipeline_abort(p, -ERR_DENIED, "the server requires a password");
     snprintf(text, sizeof text, "cannot select database %u: %.*s", s->database,
@@ -149,6 +160,7 @@ void server_open_lazily(struct server *s)
                          .database = s->database,
                          .match = s->match,
                          .nodes = s->nodes,
+                         .gate = s->gate,
                          .opened = true};
     pipeline_init(&s->pipe, &s->conf);
     pipeline_init(&s->lookup, &s->conf);

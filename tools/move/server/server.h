@@ -10,12 +10,15 @@
 #ifndef CLOCKWISE_TOOLS_MOVE_SERVER_SERVER_H
 #define CLOCKWISE_TOOLS_MOVE_SERVER_SERVER_H
 
-#include "tools/lib_pipeline.h"
+#include "tools/lib_gate.h"
 #include "tools/move/format/answer.h"
 
 #define SERVER_VERSION(major, minor) ((major)*100u + (minor))
 #define SERVER_NODES                 32
 #define SERVER_PROBE_KEY             320 /* bytes of a probe key, with the final 0 */
+
+#define SERVER_GATE_OPEN                                                                           \
+    "the import was ended by --end, its repetition or a restore, or was silent for a minute"
 
 /* Identifies a server process. A field is empty or 0 if the server does not reveal it. */
 struct server_run {
@@ -40,8 +43,9 @@ struct server {
     /* Set by the caller. */
     struct resp_client_conf conf;
     uint32_t database;
-    const char *match;          /* the pattern of the keys to copy, or NULL */
-    struct server_nodes *nodes; /* in place of conf's address, or NULL */
+    const char *match;               /* the pattern of the keys to copy, or NULL */
+    struct server_nodes *nodes;      /* in place of conf's address, or NULL */
+    const struct gate_request *gate; /* which each connection enters, or NULL */
 
     /* Each connects again when it must. `lookup` first connects when it is used. */
     struct pipeline pipe;
