@@ -5,7 +5,7 @@ import os
 import signal
 
 from lib import Cluster, Error, Redis, case, equal, eventually, finish
-from lib_move import FAR, FILES, PRIMARY, Follower, database, fill, launch, outcome, server, url
+from lib_move import FAR, FILES, PRIMARY, Follower, Proxy, database, fill, launch, outcome, server, url
 
 cluster = Cluster(nodes=2, workers=2, datacenters=2,
                   options=["n=1", "r=1", "w=1", "partitions=8", "databases=3", "allow_flush=yes"])
@@ -153,6 +153,19 @@ def abort_stops_a_restore_that_still_runs():
             outcome(process, 1, "cancelled")
         equal([cluster.retry(1, number, "KEYS", "*"), cluster.retry(1, number, "GET", "key:399")],
               [[b"key:399"], b"mine"])
+
+
+@case
+def abort_stops_a_restore_that_has_only_verified_its_files():
+    requests = []
+
+    def abort_before_the_second_check(data):
+        requests.extend([data] * (b"LAST-ABORT" in data))
+        if b"LAST-ABORT" in data and len(requests) == 2:
+            tool(0, ["restore", "--abort"])
+    with Proxy(cluster.port(1), abort_before_the_second_check) as proxy:
+        outcome(launch(proxy.port, "restore", BACKUP, "--replace"), 1, "cancelled by --abort", "nothing was written")
+    equal([cluster.retry(1, number, "GET", "key:399") for number in (0, 1)], [b"mine"] * 2)
 
 
 finish()
