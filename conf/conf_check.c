@@ -145,11 +145,7 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR])
 
 struct protocol_range conf_protocol(const struct conf *c)
 {
-    /* An older node would serve a linearizable database 0 as an available one. */
-    uint32_t needed = c->node.workers > LIMIT_WORKERS_OLD            ? PROTOCOL_MANY_WORKERS
-                      : c->cluster.db0_mode == CONF_DB0_LINEARIZABLE ? PROTOCOL_GROUPS
-                                                                     : PROTOCOL_OLDEST;
-    uint32_t oldest = c->cluster.protocol_min > needed ? c->cluster.protocol_min : needed;
+    uint64_t oldest = max_u64(c->cluster.protocol_min, PROTOCOL_OLDEST);
 
     return (struct protocol_range){(uint8_t)oldest, (uint8_t)c->cluster.protocol_max};
 }
@@ -347,14 +343,10 @@ int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR])
                          "must not be larger than write_buffer_total");
     if (strcmp(c->node.data_dir, c->node.runtime_dir) == 0)
         return blame_key(blame, CONF_node_runtime_dir, reason, "must differ from data_dir");
-    if (c->cluster.db0_mode == CONF_DB0_LINEARIZABLE && c->cluster.protocol_max < PROTOCOL_GROUPS)
-        return blame_key(blame, CONF_cluster_db0_mode, reason,
-                         "linearizable needs protocol %u, but protocol_max is %u", PROTOCOL_GROUPS,
-                         c->cluster.protocol_max);
-    if (c->node.workers > LIMIT_WORKERS_OLD && c->cluster.protocol_max < PROTOCOL_MANY_WORKERS)
-        return blame_key(blame, CONF_node_workers, reason,
-                         "more than %u workers need protocol %u, but protocol_max is %u",
-                         LIMIT_WORKERS_OLD, PROTOCOL_MANY_WORKERS, c->cluster.protocol_max);
+    if (c->cluster.protocol_max < PROTOCOL_OLDEST)
+        return blame_key(blame, CONF_cluster_protocol_max, reason,
+                         "this release speaks no protocol below %u: raise or remove it",
+                         PROTOCOL_OLDEST);
     if (c->cluster.protocol_min > c->cluster.protocol_max)
         return blame_key(blame, CONF_cluster_protocol_min, reason,
                          "%u is more than protocol_max (%u)", c->cluster.protocol_min,

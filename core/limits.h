@@ -10,7 +10,7 @@
 #define LIMIT_MEMBERS        256 /* nodes of one cluster, in all its data centres */
 #define LIMIT_DATACENTERS    4
 #define LIMIT_WORKERS        256 /* workers of one node */
-#define LIMIT_WORKERS_OLD    64  /* the same before PROTOCOL_MANY_WORKERS */
+#define LIMIT_WORKERS_OLD    64  /* the most in the field `workers` of NEWS */
 #define LIMIT_REPLICAS       8   /* largest N */
 #define LIMIT_STAGED         64  /* changes of the ring in one plan */
 #define LIMIT_WALK           20  /* primaries, also those to come, and fallbacks of one key */

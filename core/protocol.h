@@ -7,7 +7,7 @@
 
 #include <stdint.h>
 
-#define PROTOCOL_OLDEST 1 /* that this build speaks */
+#define PROTOCOL_OLDEST 9 /* that this build speaks: the newest of the last release */
 #define PROTOCOL_NEWEST 10
 
 #define PROTOCOL_CHANGES 2 /* the first version that knows how a ring is changed: STEPS, STAGED */

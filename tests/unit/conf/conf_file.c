@@ -226,10 +226,8 @@ static void keys_that_contradict_each_other_are_refused(void **state)
     refused("[cluster]\nn = 3\nr = 4\n", 3, "r: 4 is more than n (3)");
     refused("[cluster]\nn = 3\nw = 4\n", 3, "w: 4 is more than n (3)");
     refused("[cluster]\npw = 3\n", 2, "pw: 3 is more than w (2)");
-    refused("[cluster]\ndb0_mode = linearizable\nprotocol_max = 2\n", 2,
-            "db0_mode: linearizable needs protocol 3, but protocol_max is 2");
-    refused("[node]\nworkers = 65\n[cluster]\nprotocol_max = 3\n", 2,
-            "workers: more than 64 workers need protocol 4, but protocol_max is 3");
+    refused("[cluster]\nprotocol_max = 8\n", 2,
+            "protocol_max: this release speaks no protocol below 9: raise or remove it");
     refused("[node]\nport=7000\nworkers=4\nworker_port=7100\npeer_port=7103\n", 5,
             "peer_port: ports 7103 to 7106 overlap those of worker_port (7100 to 7103)");
     refused("[node]\nworkers=8\nport=7000\nworker_port = 65530\n", 4,
