@@ -202,6 +202,8 @@
 #define PROTOCOL_CHECKED_DATABASES 10
 /* The first version in which a journal records its segments, and a node reports lost data. */
 #define PROTOCOL_MISSING_FILES 10
+/* The first version in which a leader reports the slow members that it has released. */
+#define PROTOCOL_RELEASED_MEMBERS 10
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -21,7 +21,7 @@ $(BUILD)/sim: $(SIM_OBJ)
 -include $(SIM_OBJ:.o=.d)
 
 # SIM names some simulators of scripts/seeds, and DURATION is in seconds. The same SEED chooses the same runs.
-SEEDS_PROGRAMS := $(if $(SIM),$(if $(filter-out raft gossip,$(SIM)),sim) $(addsuffix -sim,$(filter raft gossip,$(SIM))),sim raft-sim gossip-sim)
+SEEDS_PROGRAMS := $(if $(SIM),$(if $(filter-out raft raft-slow gossip,$(SIM)),sim) $(addsuffix -sim,$(filter raft gossip,$(SIM:raft-slow=raft))),sim raft-sim gossip-sim)
 
 .PHONY: seeds
 seeds: $(addprefix $(BUILD)/,$(SEEDS_PROGRAMS))

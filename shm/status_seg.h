@@ -59,7 +59,8 @@ enum status_copy_kind { COPY_PARTITIONS, COPY_SNAPSHOT, COPY_SPLIT };
 struct status_copies {
     uint64_t count;
     struct status_copy {
-        uint32_t kind, database, restarts, slow;
+        uint32_t kind, database, restarts;
+        uint16_t slow, released;
         uint64_t done_bytes, left_bytes, bytes_per_s;
         uint64_t left_s;       /* 0: unknown */
         char node[LIMIT_NAME]; /* the receiver; empty for a split */

@@ -32,6 +32,8 @@ void admin_replica_read(const struct gossipd *g, const struct ring_view *view,
     }
     worker_seg_group(w, group, &out->status);
     out->status.selective &= ring_protocol(view) >= PROTOCOL_RESTORE_STATE;
+    for (uint32_t i = 0; i < out->status.copy_count; i++)
+        out->status.copies[i].released &= ring_protocol(view) >= PROTOCOL_RELEASED_MEMBERS;
     out->requests_per_ks = admin_utilization_rate(group, out->status.requests, now_us);
 }
 
@@ -43,7 +45,7 @@ static struct slice encode_copies(const struct group_status *s, uint8_t *out)
         at = store_le64(store_le64(at, c->done_bytes), c->left_bytes);
         at = store_le32(at, c->restarts);
         *at++ = (uint8_t)c->member;
-        *at++ = (uint8_t)c->slow;
+        *at++ = (uint8_t)(c->slow | c->released << 1);
     }
     return slice_of(out, (size_t)(at - out));
 }
@@ -56,7 +58,8 @@ static void decode_copies(struct slice in, struct group_status *s)
                                               .left_bytes = load_le64(at + 8),
                                               .restarts = load_le32(at + 16),
                                               .member = at[20],
-                                              .slow = at[21]};
+                                              .slow = at[21] & 1,
+                                              .released = at[21] >> 1 & 1};
 
         if (c.member < s->member_count)
             s->copies[s->copy_count++] = c;

@@ -66,6 +66,7 @@ static void add(struct health *h, struct status_copy copy, const char *node)
         c->left_bytes += copy.left_bytes;
         c->restarts += copy.restarts;
         c->slow |= copy.slow;
+        c->released |= copy.released;
     } else if (all->count < STATUS_COPIES) {
         all->list[all->count++] = copy;
     }
@@ -97,7 +98,8 @@ static void add_snapshots(struct health *h, struct group_id group)
                                          .done_bytes = p->done_bytes,
                                          .left_bytes = p->left_bytes,
                                          .restarts = p->restarts,
-                                         .slow = p->slow};
+                                         .slow = p->slow,
+                                         .released = p->released};
 
         if (member != RING_NO_OWNER &&
             (p->done_bytes > 0 || h->view.members[member].state < MEMBER_FAULTY))
@@ -157,7 +159,14 @@ void copy_summary_check(struct health *h, uint64_t now_us)
         measure(c, now_us);
         if (i < COPIES_SHOWN)
             admin_finding_add(h, HEALTH_OK, SAFE, "%s", describe(c, text));
-        if (c->slow && slow++ < COPIES_SHOWN)
+        if (!c->slow || slow++ >= COPIES_SHOWN)
+            continue;
+        if (c->released)
+            admin_finding_add(h, HEALTH_DEGRADED, SAFE,
+                              "%s is too slow for the writes to database %u, which no longer wait "
+                              "for it: check its disk and network, or reduce the load",
+                              c->node, c->database);
+        else
             admin_finding_add(
                 h, HEALTH_DEGRADED, SAFE,
                 "%s receives its copy of database %u too slowly, or not at all: check "
@@ -190,6 +199,7 @@ void copy_summary_json(const struct health *h, struct json *j)
         json_number(j, "eta_s", c->left_s);
         json_number(j, "restarts", c->restarts);
         json_bool(j, "slow", c->slow != 0);
+        json_bool(j, "released", c->released != 0);
         json_end(j);
     }
     json_end(j);

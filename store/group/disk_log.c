@@ -340,6 +340,17 @@ static size_t block_of(const struct disk_log *l, uint64_t index)
     return LOWER_BOUND(i, 1, disk_log_block_count(l), disk_log_block(l, i)->first <= index) - 1;
 }
 
+uint64_t disk_log_bytes_from(const struct disk_log *l, uint64_t index)
+{
+    const struct disk_block *b = disk_log_block(l, block_of(l, index));
+
+    /* One descriptor may stand for a whole segment. */
+    ASSERT(index >= b->first && index < b->first + b->count);
+    uint64_t position = b->position + (index - b->first) * b->bytes / b->count;
+
+    return position < l->end ? l->end - position : 0;
+}
+
 int disk_log_entry_at(struct disk_log *l, uint64_t index, struct raft_entry *out)
 {
     size_t at = block_of(l, index);

@@ -219,6 +219,9 @@ uint64_t disk_log_term_at(const struct disk_log *l, uint64_t index);
 int disk_log_entry_at(struct disk_log *l, uint64_t index, struct raft_entry *out);
 void disk_log_describe(const struct disk_log *l, uint64_t index, struct raft_entry *out);
 
+/* See log_bytes in raft_host.h. */
+uint64_t disk_log_bytes_from(const struct disk_log *l, uint64_t index);
+
 /* Evict the synced blocks that end at or before entry `unneeded`, and others beyond `limit` bytes. */
 void disk_log_evict(struct disk_log *l, uint64_t unneeded, size_t limit);
 

@@ -763,7 +763,10 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
         .synced = r->synced,
         .discard = discard,
         .flushed_rows = 1 + r->store->stats.flushed_rows + *disk_jobs_steps(r->store->jobs),
-        .snapshot_bytes = disk_snapshot_bytes(r) + r->rows->runs.saved_bytes,
+        /* The memory tables also hold overwritten values, which no snapshot has. */
+        .snapshot_bytes = disk_snapshot_bytes(r) - disk_rows_memory(r->rows) +
+                          r->rows->live.row_bytes + r->rows->frozen.row_bytes +
+                          r->rows->runs.saved_bytes,
         .log_room_bytes = disk_retention_room(r),
         .damaged = r->damaged,
         .unfit = r->space.admission == SPACE_FULL || r->stalled,

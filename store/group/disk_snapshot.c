@@ -423,6 +423,11 @@ void disk_snapshot_free(struct disk_replica *r)
     r->stage = (struct disk_stage){0};
 }
 
+static uint64_t log_bytes(void *context, uint64_t from)
+{
+    return disk_log_bytes_from(&((struct disk_replica *)context)->log, from);
+}
+
 void disk_snapshot_callbacks(struct raft_host *host)
 {
     host->snapshot_open = snapshot_open;
@@ -433,5 +438,6 @@ void disk_snapshot_callbacks(struct raft_host *host)
     host->snapshot_close = snapshot_close;
     host->snapshot_cursor = snapshot_cursor;
     host->snapshot_seek = snapshot_seek;
+    host->log_bytes = log_bytes;
     disk_stage_callbacks(host);
 }

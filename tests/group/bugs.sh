@@ -40,6 +40,7 @@ while read -r program bug pin checker; do
     sim.GROUP_ARCHIVE_*) options="--archives --until-failure" ;;
     sim.GROUP_DC_*) options="--placement --until-failure" ;;
     sim.*) options="--groups --until-failure" ;;
+    raft-sim.LAG_*) options=--slow ;;
     *) options= ;;
     esac
     options="$options${version:+ --protocol ${version#@}}"

@@ -4,7 +4,7 @@
 
 #include "base/hash.h"
 
-#define FACTS (1 << 15)
+#define FACTS (1 << 16)
 
 struct committed {
     uint64_t term, digest;

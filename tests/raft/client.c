@@ -7,6 +7,7 @@
 
 /* Room in the log for the entries of Raft itself and of the drills. */
 #define LOG_RESERVE 1500
+#define LOG_USUAL   4096 /* only the runs of slow.c need more */
 
 void client_arrive(void)
 {
@@ -43,7 +44,8 @@ static int execute_read(struct node *n, struct held *h)
 void client_execute(struct node *n)
 {
     int ready = raft_ready(n->raft);
-    bool log_has_room = n->disk.cached.last < LOG_MAX - (world.chaos ? LOG_RESERVE : 200);
+    bool log_has_room = n->disk.cached.last < (uint64_t)(world.slow ? LOG_MAX : LOG_USUAL) -
+                                                  (world.chaos ? LOG_RESERVE : 200);
 
     if (ready != 0 && ready != -ERR_BUSY)
         return;
@@ -56,7 +58,8 @@ void client_execute(struct node *n)
         memcpy(n->speculative, n->state.rows, sizeof n->speculative);
     for (; n->requests > 0 && n->held_count < HELD_MAX; n->requests--) {
         struct held h = {.row = (uint8_t)below(ROWS)};
-        bool writes = log_has_room && chance(world.chaos ? world.profile.writes : 50);
+        bool writes =
+            log_has_room && (world.slow || chance(world.chaos ? world.profile.writes : 50));
 
         if ((writes ? execute_write(n, &h) : execute_read(n, &h)) == 0)
             n->held[n->held_count++] = h;

@@ -40,6 +40,15 @@ static size_t move_bytes(struct raft_msg *m, uint8_t *to)
     return len;
 }
 
+/* Returns the time until the bytes have crossed the node's slow link. */
+static uint64_t queue_on_link(struct node *n, size_t bytes)
+{
+    if (n->link_busy_ms < world.now_ms)
+        n->link_busy_ms = world.now_ms;
+    n->link_busy_ms += bytes * 1000 / n->link_rate;
+    return n->link_busy_ms - world.now_ms;
+}
+
 void net_send(enum event_kind kind, int from, int to, const struct raft_msg *m)
 {
     const struct profile *p = &world.profile;
@@ -52,6 +61,8 @@ void net_send(enum event_kind kind, int from, int to, const struct raft_msg *m)
 
         if (world.chaos)
             delay_ms += below(chance(p->delays) ? (chance(20) ? 1500 : 60) : p->jitter_ms);
+        if (kind == EVENT_MESSAGE && world.nodes[to].link_rate > 0)
+            delay_ms += queue_on_link(&world.nodes[to], move_bytes(&copy, NULL));
         struct event *e = add(kind, to, delay_ms, move_bytes(&copy, NULL));
 
         e->from = from;

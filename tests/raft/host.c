@@ -1,9 +1,16 @@
 /* The callbacks of core/linearizable/raft/raft_host.h on a simulated node. A snapshot has one row in each piece,
- * read when the piece is first asked for, so its pieces show different moments. */
+ * read when the piece is first asked for, so its pieces show different moments. In the runs of slow.c a piece
+ * is padded, and the last one of an exact snapshot repeats all rows. */
 #define RANDOM_STREAM RANDOM_COLD_READS
 #include "tests/raft/sim.h"
 
 #include "base/varint.h"
+
+struct padded_piece {
+    uint64_t value;
+    bool has_all_rows;
+    uint64_t rows[ROWS];
+};
 
 static void host_send(void *context, const struct node_id *to, const struct raft_msg *m)
 {
@@ -123,10 +130,19 @@ static int host_snapshot_read(void *context, const struct node_id *to, uint64_t 
     ASSERT(s->open && s->first_row + piece < ROWS && s->released <= piece && piece <= s->pieces);
     if (must_wait())
         return chance(5) ? -ERR_IO : -ERR_AGAIN;
-    if (piece == s->pieces)
+    if (piece == s->pieces) {
         s->values[s->pieces++] = n->state.rows[s->first_row + piece];
+        s->last = n->state;
+    }
     *data = slice_of(&s->values[piece], sizeof *s->values);
     *last = s->first_row + piece == ROWS - 1;
+    if (world.slow) {
+        static uint8_t bytes[PIECE_MAX];
+        struct padded_piece head = {.value = s->values[piece], .has_all_rows = *last && s->exact};
+
+        memcpy(head.rows, s->last.rows, sizeof head.rows);
+        *data = slice_of(memcpy(bytes, &head, sizeof head), world.piece_bytes);
+    }
     return 0;
 }
 
@@ -134,6 +150,24 @@ static struct outgoing_snapshot *snapshot_for(struct node *n, const struct node_
 {
     ASSERT(n->snapshots[node_of(to)->number].open);
     return &n->snapshots[node_of(to)->number];
+}
+
+static void host_snapshot_enlarge(void *context, const struct node_id *to, bool exact)
+{
+    snapshot_for(context, to)->exact = exact;
+}
+
+static struct raft_point host_snapshot_point(void *context, const struct node_id *to)
+{
+    return snapshot_for(context, to)->last.applied;
+}
+
+static uint64_t host_log_bytes(void *context, uint64_t from)
+{
+    const struct image *image = &((const struct node *)context)->disk.cached;
+
+    ASSERT(from > image->base.point.index && from <= image->last);
+    return (image->last + 1 - from) * MEAN_ENTRY_BYTES;
 }
 
 static void host_snapshot_release(void *context, const struct node_id *to, uint64_t piece)
@@ -170,15 +204,19 @@ static void host_snapshot_close(void *context, const struct node_id *to)
 static int host_snapshot_write(void *context, uint64_t piece, struct slice data)
 {
     struct node *n = context;
+    struct padded_piece head = {0};
 
-    ASSERT(piece < ROWS && data.len == sizeof *n->staged);
+    ASSERT(piece < ROWS && data.len == (world.slow ? world.piece_bytes : sizeof head.value));
     if (world.now_ms < n->disk.full_until_ms)
         return -ERR_DISKFULL;
     if (piece == 0) {
         memset(n->staged, 0xee, sizeof n->staged);
         fault_aim(n);
     }
-    memcpy(&n->staged[piece], data.data, data.len);
+    memcpy(&head, data.data, world.slow ? sizeof head : sizeof head.value);
+    n->staged[piece] = head.value;
+    if (head.has_all_rows)
+        memcpy(n->staged, head.rows, sizeof n->staged);
     return 0;
 }
 
@@ -270,5 +308,8 @@ struct raft_host host_of(struct node *n)
         .snapshot_stage = host_snapshot_stage,
         .snapshot_ready = host_snapshot_ready,
         .snapshot_checkpoint = host_snapshot_checkpoint,
+        .snapshot_enlarge = host_snapshot_enlarge,
+        .snapshot_point = host_snapshot_point,
+        .log_bytes = world.protocol >= PROTOCOL_RELEASED_MEMBERS ? host_log_bytes : NULL,
     };
 }

@@ -14,6 +14,7 @@ static const char usage[] =
     "\n"
     "  --seeds A-B   the seeds to run, or a single one (default 1-200)\n"
     "  --protocol N  behave as in this version of core/protocol.h (default: the newest)\n"
+    "  --slow        instead of faults, give one member a slow link under a steady load\n"
     "  --trace       print the events of each run\n"
     "  --bug NAME    inject a bug from core/planted_raft.def, and stop at the first failure\n"
     "  --list-bugs   print the bugs' names and descriptions\n"
@@ -58,8 +59,8 @@ static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracin
 
     check_set_panic(-1, command);
     for (uint64_t seed = first; seed <= last && !(failed > 0 && bug != NULL); seed++) {
-        snprintf(command, sizeof command, "raft-sim --seeds %lu%s%s --protocol %d --trace", seed,
-                 bug ? " --bug " : "", bug ? bug : "", world.protocol);
+        snprintf(command, sizeof command, "raft-sim --seeds %lu%s%s%s --protocol %d --trace", seed,
+                 world.slow ? " --slow" : "", bug ? " --bug " : "", bug ? bug : "", world.protocol);
         if (run_seed(seed, tracing)) {
             passed++;
         } else {
@@ -83,13 +84,10 @@ static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracin
 int main(int argc, char **argv)
 {
     static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'},
-        {"trace", no_argument, NULL, 't'},
-        {"bug", required_argument, NULL, 'b'},
-        {"list-bugs", no_argument, NULL, 'l'},
-        {"protocol", required_argument, NULL, 'v'},
-        {"help", no_argument, NULL, 'h'},
-        {0},
+        {"seeds", required_argument, NULL, 's'}, {"slow", no_argument, NULL, 'w'},
+        {"trace", no_argument, NULL, 't'},       {"bug", required_argument, NULL, 'b'},
+        {"list-bugs", no_argument, NULL, 'l'},   {"protocol", required_argument, NULL, 'v'},
+        {"help", no_argument, NULL, 'h'},        {0},
     };
     uint64_t first = 1, last = 200;
     const char *bug = NULL;
@@ -106,6 +104,9 @@ int main(int argc, char **argv)
             return 2;
         case 'v':
             world.protocol = (int)strtol(optarg, NULL, 10);
+            break;
+        case 'w':
+            world.slow = true;
             break;
         case 't':
             tracing = true;

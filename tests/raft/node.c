@@ -15,7 +15,7 @@ bool node_is_wanted(const struct node *n)
     for (uint32_t i = 0; i < n->wanted_count; i++)
         if (node_id_equal(&n->wanted[i], &n->id))
             return true;
-    return false;
+    return n == world.standby;
 }
 
 static const char *raft_msg_name(int kind)
@@ -84,6 +84,7 @@ static void open_replica(struct node *n)
     ASSERT(raft_replay_end(n->raft) == 0);
     ASSERT(raft_want(n->raft, n->wanted, n->wanted_count) == 0);
     raft_snapshot_set_resumable(n->raft, world.protocol >= PROTOCOL_RESUMED_SNAPSHOTS);
+    raft_snapshot_set_upgraded(n->raft, world.slow);
     raft_set_unfit(n->raft, n->unfit);
     raft_set_upgraded(n->raft, true);
     raft_retain_set_upgraded(n->raft, true);
@@ -130,6 +131,8 @@ void node_take_wanted(struct node *n)
         ASSERT(raft_want(n->raft, n->wanted, n->wanted_count) == 0);
     else if (n->up)
         open_replica(n);
+    if (n->raft != NULL && world.standby != NULL)
+        ASSERT(raft_want_learners(n->raft, &world.standby->id, 1) == 0);
 }
 
 static void discard_unneeded_log(struct node *n)
@@ -217,6 +220,10 @@ void node_step(struct node *n)
     check_node(n);
     apply_committed(n);
     drop_unneeded_stage(n);
+    if (world.slow) {
+        raft_copy_set_sizes(n->raft, world.estimated_bytes, UINT64_MAX);
+        raft_copy_set_floor(n->raft, world.throttle_floor);
+    }
     client_execute(n);
     uint64_t due_ms = raft_flush(n->raft);
 

@@ -39,7 +39,7 @@ void fail(const char *format, ...)
     trace("FAILED %s", world.failure);
 }
 
-static bool failed(void)
+bool run_failed(void)
 {
     return world.failure[0] != 0;
 }
@@ -81,12 +81,12 @@ static bool handle(struct event *e)
     }
 }
 
-static void run_for(uint64_t ms)
+void run_for(uint64_t ms)
 {
     uint64_t deadline_ms = world.now_ms + ms;
     struct event *e;
 
-    while (!failed() && (e = timeline_next(deadline_ms, &world.now_ms)) != NULL) {
+    while (!run_failed() && (e = timeline_next(deadline_ms, &world.now_ms)) != NULL) {
         uint64_t fields[] = {world.now_ms, e->kind, (uint64_t)e->node, e->msg.kind};
 
         world.hash = hash64_seed(fields, sizeof fields, world.hash);
@@ -97,7 +97,7 @@ static void run_for(uint64_t ms)
 
 static bool run_until(bool (*reached)(void), uint64_t limit_ms)
 {
-    for (uint64_t ms = 0; ms < limit_ms && !failed() && !reached(); ms += 10)
+    for (uint64_t ms = 0; ms < limit_ms && !run_failed() && !reached(); ms += 10)
         run_for(10);
     return reached();
 }
@@ -230,7 +230,7 @@ static bool heal(void)
 {
     trace("healing");
     fault_heal();
-    for (int attempt = 0; attempt < 2 && !failed(); attempt++) {
+    for (int attempt = 0; attempt < 2 && !run_failed(); attempt++) {
         if (run_until(converged, HEALING_MS))
             return true;
         trace_nodes();
@@ -250,7 +250,7 @@ static void drill_serving(void)
 {
     struct totals before = world.totals;
 
-    for (int i = 0; i < 100 && !failed(); i++) {
+    for (int i = 0; i < 100 && !run_failed(); i++) {
         if (world.totals.writes > before.writes && world.totals.reads > before.reads)
             return;
         run_for(100);
@@ -499,7 +499,7 @@ static void drill_slow_spell(void)
     if (!run_until(converged, 2 * (uint64_t)HEALING_MS))
         fail("progress: the preferred leader does not return after a slow spell");
     run_for(ELECTION_MS);
-    if (!failed() && world.wanted_count >= 3)
+    if (!run_failed() && world.wanted_count >= 3)
         drill_killed_leader();
 }
 
@@ -558,7 +558,7 @@ static void drill_absent_member(void)
     world.clients = false;
     run_for(3 * (uint64_t)ELECTION_MS);
     FOR_NODES (n)
-        if (!failed() && n->raft != NULL &&
+        if (!run_failed() && n->raft != NULL &&
             raft_log_retention(n->raft).any < n->state.applied.index)
             fail("retention: node %d keeps log that no member needs", n->number);
 }
@@ -615,6 +615,7 @@ static void reset(uint64_t seed, bool tracing)
         n->id = (struct node_id){{(uint8_t)(n->number + 1)}};
         n->unfit = false;
         n->skew_ms = 0;
+        n->link_busy_ms = 0;
         memset(n->pong_ms, 0, sizeof n->pong_ms);
         n->disk.stalled_until_ms = n->disk.full_until_ms = 0;
         n->disk.backup.exists = false;
@@ -626,7 +627,6 @@ static void bootstrap_group(void)
 {
     struct raft_stored stored;
 
-    fault_choose_wanted();
     world.initial_count = world.wanted_count;
     for (uint32_t i = 0; i < world.initial_count; i++)
         world.initial_voters[i] =
@@ -669,30 +669,49 @@ static void drill_old_era(void)
     }
 }
 
+static bool run_slow(uint64_t seed)
+{
+    world.chaos = false;
+    world.throttle_floor = 0;
+    world.profile = (struct profile){
+        .flush_entries = 30, .batch_bytes = 150, .window_bytes = 1000, .backlog_bytes = 100000};
+    for (world.wanted_count = 0; world.wanted_count < 3; world.wanted_count++)
+        world.wanted[world.wanted_count] = world.nodes[world.wanted_count].id;
+    bootstrap_group();
+    if (heal())
+        slow_run(seed);
+    if (!run_failed() && !run_until(converged, 10 * (uint64_t)HEALING_MS))
+        fail("progress: a slow member does not catch up without load");
+    return !run_failed();
+}
+
 bool run_seed(uint64_t seed, bool tracing)
 {
     static void (*const drills[])(void) = {drill_returning_follower, drill_deaf_leader,
                                            drill_killed_leader};
 
     reset(seed, tracing);
+    if (world.slow)
+        return run_slow(seed);
+    fault_choose_wanted();
     bootstrap_group();
     event_add(EVENT_CLIENT, 0, 0);
     event_add(EVENT_FAULT, 0, below(1000));
     run_for(CHAOS_MS);
     if (!heal())
-        return !failed();
+        return !run_failed();
     drill_serving();
-    if (!failed() && world.wanted_count >= 3 && world.protocol >= PROTOCOL_RESUMED_SNAPSHOTS)
+    if (!run_failed() && world.wanted_count >= 3 && world.protocol >= PROTOCOL_RESUMED_SNAPSHOTS)
         drill_interrupted_snapshot();
     drill_idle();
     for (size_t i = 0; i < sizeof drills / sizeof *drills; i++)
-        if (!failed() && world.wanted_count >= 3)
+        if (!run_failed() && world.wanted_count >= 3)
             drills[i]();
-    if (!failed() && world.wanted_count >= 3 && seed % 2 == 0)
+    if (!run_failed() && world.wanted_count >= 3 && seed % 2 == 0)
         drill_slow_spell();
-    if (!failed() && world.wanted_count >= 3 && seed % 4 == 1 && heal())
+    if (!run_failed() && world.wanted_count >= 3 && seed % 4 == 1 && heal())
         drill_old_era();
-    if (!failed() && world.wanted_count >= 3 && seed % 4 == 3 && heal())
+    if (!run_failed() && world.wanted_count >= 3 && seed % 4 == 3 && heal())
         drill_absent_member();
-    return !failed();
+    return !run_failed();
 }

@@ -13,7 +13,7 @@
 
 #define NODES       6
 #define ROWS        4
-#define LOG_MAX     4096
+#define LOG_MAX     32768
 #define CONFIGS_MAX 4096
 #define ERAS_MAX    16
 #define HELD_MAX    64
@@ -21,6 +21,9 @@
 #define ELECTION_MS 300
 #define RETRY_MS    20
 #define PING_MS     50
+#define PIECE_MAX   8000
+
+#define MEAN_ENTRY_BYTES ((9 + DATA_MAX) / 2 + RAFT_ENTRY_OVERHEAD)
 
 /* A log entry as stored. A data entry puts `value` into `row`. */
 struct record {
@@ -88,6 +91,8 @@ struct outgoing_snapshot {
     bool open;
     uint8_t first_row, cursor;
     uint64_t released, pieces, values[ROWS]; /* of the pieces that were read so far */
+    bool exact;
+    struct state last; /* when the last piece was read */
 };
 
 /* A resumable snapshot's rows survive a restart. The checkpoints of the last ones may not. */
@@ -107,6 +112,8 @@ struct node {
     uint64_t frozen_until_ms, wake_ms, pong_ms[NODES];
     bool measured[NODES]; /* the round trip to that node, since this replica has started */
     int64_t skew_ms;
+    uint64_t link_rate,
+        link_busy_ms; /* bytes of entries and pieces that reach it in a second; 0: any */
     struct node_id wanted[NODES];
     uint32_t wanted_count;
 
@@ -195,6 +202,12 @@ struct world {
     uint32_t initial_count, era_number;
     struct node_id wanted[NODES];
     uint32_t wanted_count;
+    /* For slow.c. */
+    bool slow;
+    const struct node *standby;
+    uint32_t piece_bytes, throttle_floor;
+    uint64_t estimated_bytes; /* of a snapshot */
+
     uint32_t losses; /* disks and states destroyed, and forced recoveries */
     struct raft_config configs[CONFIGS_MAX];
     size_t config_count;
@@ -229,8 +242,13 @@ static inline struct node *node_of(const struct node_id *id)
 
 /* run.c. Returns false if a checker failed: see world.failure. */
 bool run_seed(uint64_t seed, bool tracing);
+bool run_failed(void);
+void run_for(uint64_t ms);
 void trace(const char *format, ...) __attribute__((format(printf, 1, 2)));
 void fail(const char *format, ...) __attribute__((format(printf, 1, 2)));
+
+/* slow.c. Node 0 leads the first three nodes. */
+void slow_run(uint64_t seed);
 
 /* event.c: events and the network. */
 struct event *event_add(enum event_kind kind, int node, uint64_t delay_ms);

@@ -17,12 +17,15 @@ sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 from clients import WRITER_VALUE_BYTES, Bulk, Tally, Writer  # noqa: E402
 from lib import BUILD, CRASH, Cluster, NoAnswer, eventually, say  # noqa: E402
+from lib_gray import Disks  # noqa: E402
 
 DATABASES = (0, 1)
 SPARE_DATABASE = 2
 WRITERS = 2  # of each database
 WRITERS_SHARE = 0.05  # of its size
 DISK_FACTOR = 18  # free space for each byte of --size: three databases on three nodes, the archive, and garbage
+SLOW_SYNC_MS = 3000  # a follower then takes less than 1 MB/s
+SLOW_S = 40
 ROW = "{:<34}{:>9}{:>10}{:>10}{:>11}{:>12}  {}"
 
 
@@ -164,6 +167,29 @@ class Rehearsal:
         shutil.rmtree(self.nodes.data_dir(k))
         self.start(k)
 
+    def prepare_slow_disk(self, k):
+        disks = Disks(self.folder)
+        self.nodes.count_traffic()
+        self.nodes.run("stop", k)
+        with disks.starting(k):
+            self.nodes.run("start", k)
+        self.await_health()
+        return disks
+
+    def slow_down(self, disks, k):
+        """Every writer must get on in each quarter of the time."""
+        disks.delay(k, SLOW_SYNC_MS)
+        for _ in range(4):
+            before = self.versions()
+            time.sleep(SLOW_S / 4)
+            for database, writer in self.writers:
+                if writer.versions() == before[writer]:
+                    self.fail(f"a slow disk on node {k} stops a writer of database {database}")
+
+    def speed_up(self, disks, k):
+        disks.heal(k)
+        self.await_health()
+
     def add_node(self):
         self.nodes.run("add")
         eventually("the join is staged", lambda: self.nodes.admin(1, "join", f"node{self.nodes.added}"))
@@ -208,6 +234,9 @@ class Rehearsal:
         for k, verb in enumerate(("stop", "stop", "kill"), 1):
             self.step(f"{verb} node {k}", self.stop, verb, k)
             self.step(f"start node {k}", self.start, k)
+        disks = self.step("restart node 2", self.prepare_slow_disk, 2)
+        self.step("slow down the disk of node 2", self.slow_down, disks, 2)
+        self.step("let node 2 catch up", self.speed_up, disks, 2)
         self.step("wipe and refill node 2", self.wipe, 2)
         self.step("add node 4", self.add_node)
         self.step("split database 1", self.split)

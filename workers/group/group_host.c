@@ -584,6 +584,7 @@ static int open_set(struct group_host *h)
                      w->conf.cluster.election_grace_ms,
         .timeout_ms = w->conf.cluster.request_timeout_ms,
         .busy_ms = w->conf.limits.busy_leader_after_ms,
+        .throttle_floor = w->conf.storage.throttle_floor,
         .tracks_loss = true,
         .budget_bytes = set_budget(w),
         .coordinator_bytes = coordinator_budget(w),
@@ -735,6 +736,7 @@ void group_host_publish(struct worker *w)
 void group_host_reload(struct worker *w)
 {
     group_set_timeout(w->groups->set, w->conf.cluster.request_timeout_ms);
+    group_set_throttle_floor(w->groups->set, w->conf.storage.throttle_floor);
 }
 
 int group_host_receive(struct worker *w, uint16_t member, uint16_t worker, struct slice message)

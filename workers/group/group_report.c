@@ -307,7 +307,8 @@ static void add_copies(const struct group_report *r, struct group_id group,
                     c.replaying ? 0 : max_u64(c.total_bytes, c.done_bytes + 1) - c.done_bytes,
                 .restarts = c.restarts,
                 .member = (uint16_t)i,
-                .slow = c.slow};
+                .slow = c.slow,
+                .released = c.released};
 }
 
 /* Returns whether the replica has shown new shards. */

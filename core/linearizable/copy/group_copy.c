@@ -7,7 +7,7 @@
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
-#include "core/linearizable/group/group_backpressure.h"
+#include "core/linearizable/group/group_batch.h"
 #include "core/linearizable/value/data_restore.h"
 
 #define PAGE_CHANGES 32768u
@@ -409,11 +409,11 @@ void group_copy_throttle(struct group_copy *copy, struct group_replica *r, uint6
     size_t most = is_at_end(copy) ? GROUP_COPY_PAGE_MOST / 2 : 2 * GROUP_COPY_PAGE_MOST;
 
     if (copy->is_behind && backlog == 0)
-        group_backpressure_end(r);
+        raft_copy_set_reader_behind(r->raft, false);
     copy->is_behind = backlog > (copy->is_behind ? 0 : most);
     if (copy->is_behind &&
         r->set->now_ms < heard_ms + SILENT_TIMEOUTS * group_timeout_ms(r->set, r->database))
-        group_backpressure_begin(r);
+        raft_copy_set_reader_behind(r->raft, true);
 }
 
 void group_copy_peek(const struct group_copy *copy, struct data_txn *txn, size_t most,

@@ -54,7 +54,7 @@ void group_copy_free(struct group_copy *copy);
 /* A row is put or deleted. A change that is undone later only costs a needless record. */
 void group_copy_note(struct group_copy *copy, struct slice key, size_t value_len);
 
-/* Pause the writes while the copy is far behind them, unless its reader has fallen silent since `heard_ms`. Call it after each
+/* Throttle the writes while the copy is far behind them, unless its reader has fallen silent since `heard_ms`. Call it after each
  * change and each page. */
 void group_copy_throttle(struct group_copy *copy, struct group_replica *r, uint64_t heard_ms);
 

@@ -3,7 +3,6 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
-#include "core/linearizable/group/group_backpressure.h"
 #include "core/protocol.h"
 
 #include <stdlib.h>
@@ -341,6 +340,43 @@ static void end_session(struct group_batch *b)
         group_note_error(b, group_execute_end_run(b));
 }
 
+/* Must the first of a session's requests wait for a backup or a split? Only writes do, because the copy's pages are
+ * requests too. */
+static bool is_throttled(const struct group_replica *r, struct slice items)
+{
+    return items.len > 0 && items.data[0] & GROUP_WRITE &&
+           r->set->now_ms < raft_copy_reader_due_ms(r->raft);
+}
+
+/* When one of the waiting sessions may run. */
+static uint64_t sessions_due_ms(const struct group_replica *r)
+{
+    for (const struct group_session *s = r->lead->first_waiting; s != NULL; s = s->next_waiting)
+        if (!is_throttled(r, group_bytes(&s->items)))
+            return 0;
+    return r->lead->first_waiting != NULL ? raft_copy_reader_due_ms(r->raft) : GROUP_NEVER;
+}
+
+/* Take the first session that may run out of the queue, or return NULL. The others keep their places. */
+static struct group_session *next_session(const struct group_replica *r)
+{
+    struct group_lead *l = r->lead;
+    struct group_session *session = l->first_waiting, *previous = NULL;
+
+    while (session != NULL && is_throttled(r, group_bytes(&session->items))) {
+        previous = session;
+        session = session->next_waiting;
+    }
+    if (session == NULL)
+        return NULL;
+    ASSERT(session->waiting);
+    *(previous != NULL ? &previous->next_waiting : &l->first_waiting) = session->next_waiting;
+    if (session == l->last_waiting)
+        l->last_waiting = previous;
+    session->waiting = false;
+    return session;
+}
+
 static void execute_session(struct machine *m, struct group_session *session)
 {
     struct group_batch *b = &m->batch;
@@ -354,7 +390,7 @@ static void execute_session(struct machine *m, struct group_session *session)
     if ((b->answers = group_batch_hold(b, session)) == NULL)
         return;
     while (items.len > 0 && group_batch_has_room(b) && !session->halted &&
-           !group_backpressure_holds(b->replica, items) &&
+           !is_throttled(b->replica, items) &&
            buf_len(&b->answers->replies) < b->set->options.batch_bytes) {
         if (items.len <= unforeseen)
             unforeseen = items.len - group_prefetch(b, items);
@@ -471,7 +507,7 @@ static void execute_sessions(struct machine *m)
     group_lead_refuse_silent(b->replica);
     group_block_serve(b);
     while (m->phase == BATCH_EXECUTING && group_batch_has_room(b)) {
-        struct group_session *session = group_backpressure_next_session(b->replica);
+        struct group_session *session = next_session(b->replica);
 
         if (session == NULL)
             break;
@@ -761,8 +797,8 @@ static uint64_t start_due_ms(const struct group_replica *r)
     uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 
     /* Background steps are not throttled, because they free space. */
-    wake_ms = group_max(serves ? group_min(group_backpressure_due_ms(r), wake_ms) : wake_ms,
-                        writes_due_ms(r));
+    wake_ms =
+        group_max(serves ? group_min(sessions_due_ms(r), wake_ms) : wake_ms, writes_due_ms(r));
     if (l->data.evictor != NULL)
         wake_ms = group_min(wake_ms, group_sweep_read_ahead_due_ms(l));
     return group_max(earliest_ms,

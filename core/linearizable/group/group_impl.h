@@ -106,8 +106,7 @@ struct group_replica {
     struct group_rows rows;  /* empty, or being undone, unless it leads */
     struct group_lead *lead; /* NULL unless it leads */
     struct group_share share;
-    uint64_t requests;        /* that it has executed */
-    uint64_t paused_until_ms; /* see group_backpressure.h */
+    uint64_t requests; /* that it has executed */
 
     /* ../follower/ keeps both. */
     struct group_reads *reads; /* NULL while it has no bound and no read */

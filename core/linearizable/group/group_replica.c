@@ -350,6 +350,7 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
     raft_snapshot_set_upgraded(r->raft, s->protocol >= PROTOCOL_STANDBYS);
     raft_snapshot_set_resumable(r->raft, s->protocol >= PROTOCOL_RESUMED_SNAPSHOTS);
     raft_copy_set_sizes(r->raft, news.snapshot_bytes, news.log_room_bytes);
+    raft_copy_set_floor(r->raft, s->options.throttle_floor);
     /* A stretched group may have voters that are not held. */
     bool yields = group_failover_is_held(r) && group_is_distant(s->view, r->database);
 

@@ -136,6 +136,11 @@ void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms)
     s->wall_ms = wall_ms;
 }
 
+void group_set_throttle_floor(struct group_set *s, uint32_t percent)
+{
+    s->options.throttle_floor = percent;
+}
+
 void group_set_timeout(struct group_set *s, uint32_t timeout_ms)
 {
     s->options.timeout_ms = timeout_ms;

@@ -191,7 +191,8 @@ struct group_set_options {
                            * also group_place_timeout_ms() */
     uint32_t
         busy_ms; /* see struct group_utilization; 0: leaders do not measure their utilization */
-    bool tracks_loss; /* replicas away from home find out their group_status.complete_ms */
+    uint32_t throttle_floor; /* see raft_copy_set_floor() */
+    bool tracks_loss;        /* replicas away from home find out their group_status.complete_ms */
 
     /* 0 selects the default. Small values let a test reach the bounds. */
     uint32_t
@@ -209,6 +210,7 @@ struct group_set_options {
 
 void group_set_clock(struct group_set *s, uint64_t now_ms, uint64_t wall_ms);
 void group_set_timeout(struct group_set *s, uint32_t timeout_ms);
+void group_set_throttle_floor(struct group_set *s, uint32_t percent);
 void group_set_budget(struct group_set *s, size_t budget_bytes);
 
 /* Both are borrowed until the next call. view->self is a member. Nothing is opened or sent while

@@ -88,7 +88,7 @@ struct group_copy_progress {
     uint64_t done_bytes, left_bytes;
     uint32_t restarts;
     uint16_t member; /* the receiver's index in `members` */
-    uint16_t slow;
+    uint8_t slow, released;
 };
 
 struct group_status {

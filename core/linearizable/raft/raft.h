@@ -242,9 +242,17 @@ enum raft_end raft_ended(const struct raft *r);
 /* About how large a snapshot is, and how much more log the host could keep for one. Call it in each iteration. */
 void raft_copy_set_sizes(struct raft *r, uint64_t snapshot_bytes, uint64_t log_room_bytes);
 
+/* The throttle leaves the writers at least this part of their rate, so 100 turns it off. Call it in each iteration. */
+void raft_copy_set_floor(struct raft *r, uint32_t percent);
+
 /* Clients' writes should wait until this time, so that a member can catch up. 0 if they need not. The time is at most a
  * quarter of a second after the last proposal. */
 uint64_t raft_copy_writes_due_ms(const struct raft *r);
+
+/* The same throttle serves a reader outside the group, such as a backup. Say after each batch that one is far behind, and
+ * once that it has caught up. The reader's own requests must not wait, so it has a due time of its own. */
+void raft_copy_set_reader_behind(struct raft *r, bool is_behind);
+uint64_t raft_copy_reader_due_ms(const struct raft *r);
 
 struct raft_copy_status {
     uint64_t done_bytes, total_bytes; /* of the snapshot; the total is an estimate */
@@ -252,10 +260,11 @@ struct raft_copy_status {
     uint32_t restarts;                /* from the first row */
     bool replaying; /* all rows have arrived, and the member catches up with the log */
     bool slow; /* for five seconds it has taken nothing, or less than the throttled writers add */
+    bool released; /* it is slow, and writes no longer wait for it */
 };
 
-/* Returns true if this replica leads, and the member on this node needs a snapshot, catches up after one, or has been
- * catching up from the log for seconds. */
+/* Returns true if this replica leads, and the member on this node needs a snapshot, catches up after one, has been
+ * catching up from the log for seconds, or is released. */
 bool raft_copy_status(const struct raft *r, const struct node_id *node,
                       struct raft_copy_status *out);
 

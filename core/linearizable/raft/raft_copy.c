@@ -5,7 +5,8 @@
  *
  * Each byte that the leader logs adds to the member's debt, and each byte that reaches the member pays for a share of a byte.
  * While a debt exceeds the allowance, the writers slow down to a floor. The floor is a part of their own unthrottled rate, so no
- * member can stop them. If the debt lasts, the floor drops as far as the copy needs in order to end. */
+ * member can stop them. If the debt lasts, the floor drops as far as the copy needs in order to end.
+ * raft_lag.c releases the members that this does not help. A backup or a split that is far behind has a fixed floor. */
 #include "core/linearizable/raft/raft_impl.h"
 
 #define INTERVAL_MS  500   /* over which rates are measured */
@@ -20,8 +21,9 @@
 #define SHARE_MIN       5
 #define FLOOR_PERCENT   45 /* of the share */
 #define HOPELESS_FACTOR 64 /* the throttle cannot help a member that the writers outrun by this */
+#define READER_FACTOR   9  /* by which a backup or a split slows the writers */
 
-static uint64_t allowance(const struct raft *r)
+uint64_t raft_copy_allowance(const struct raft *r)
 {
     return ALLOWED_WINDOWS * (uint64_t)r->options.window_bytes;
 }
@@ -46,9 +48,9 @@ static uint64_t floor_rate(const struct raft *r, const struct raft_copy *c)
     return r->leader.throttle.demand * share_percent(r, c) / 100 * FLOOR_PERCENT / 100 + 1;
 }
 
-static bool has_lasting_debt(const struct raft *r, const struct raft_copy *c)
+bool raft_copy_has_lasting_debt(const struct raft *r, const struct raft_copy *c)
 {
-    return c->debt > allowance(r) / 2 && r->now_ms >= c->low_debt_ms + LASTING_MS;
+    return c->debt > raft_copy_allowance(r) / 2 && r->now_ms >= c->low_debt_ms + LASTING_MS;
 }
 
 /* A thin link to a standby, or a follower's slow disk, must not limit the group for good. */
@@ -57,29 +59,39 @@ static bool may_fall_behind(const struct raft *r, const struct raft_peer *p)
     return raft_change_is_non_voting(r, p) || (p->copy.bytes == 0 && !p->member.learner);
 }
 
+static uint64_t at_least_configured(const struct raft *r, uint64_t rate)
+{
+    const struct raft_throttle *t = &r->leader.throttle;
+
+    return t->least_percent < 100 ? max_u64(rate, t->demand * t->least_percent / 100) : RAFT_NEVER;
+}
+
 /* A snapshot ends at any speed while the log fits on the disk. The entries after it must arrive faster than new ones. */
-static uint64_t throttled_rate(const struct raft *r, const struct raft_peer *p)
+uint64_t raft_copy_throttled_rate(const struct raft *r, const struct raft_peer *p)
 {
     const struct raft_copy *c = &p->copy;
 
-    if (!has_lasting_debt(r, c) || may_fall_behind(r, p))
-        return floor_rate(r, c);
+    if (!raft_copy_has_lasting_debt(r, c) || may_fall_behind(r, p))
+        return at_least_configured(r, floor_rate(r, c));
     uint64_t percent = min_u64(fitting_percent(r, c), UINT64_C(100) * HOPELESS_FACTOR);
     uint64_t least = r->leader.throttle.demand / HOPELESS_FACTOR + 1;
 
-    return min_u64(floor_rate(r, c), max_u64(c->rate * percent / 100, least));
+    return at_least_configured(r,
+                               min_u64(floor_rate(r, c), max_u64(c->rate * percent / 100, least)));
 }
 
 static bool is_outrun(const struct raft *r, const struct raft_copy *c)
 {
-    return (c->debt > allowance(r) || has_lasting_debt(r, c)) && c->rate < floor_rate(r, c);
+    return (c->debt > raft_copy_allowance(r) || raft_copy_has_lasting_debt(r, c)) &&
+           c->rate < floor_rate(r, c);
 }
 
-static bool throttles(const struct raft *r, const struct raft_peer *p)
+bool raft_copy_throttles(const struct raft *r, const struct raft_peer *p)
 {
     const struct raft_copy *c = &p->copy;
 
-    if (c->debt <= allowance(r) || p->down || r->now_ms >= c->advanced_ms + STALLED_MS)
+    if (c->debt <= raft_copy_allowance(r) || p->down || p->lag.released ||
+        r->now_ms >= c->advanced_ms + STALLED_MS)
         return false;
     if (may_fall_behind(r, p))
         return !is_outrun(r, c);
@@ -93,9 +105,24 @@ static uint64_t allowed_rate(const struct raft *r)
     uint64_t rate = RAFT_NEVER;
 
     for (const struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++)
-        if (throttles(r, p))
-            rate = min_u64(rate, throttled_rate(r, p));
+        if (raft_copy_throttles(r, p))
+            rate = min_u64(rate, raft_copy_throttled_rate(r, p));
     return rate;
+}
+
+static uint64_t reader_rate(const struct raft *r)
+{
+    const struct raft_throttle *t = &r->leader.throttle;
+
+    return r->now_ms < t->reader_until_ms ? at_least_configured(r, t->demand / READER_FACTOR + 1)
+                                          : RAFT_NEVER;
+}
+
+void raft_copy_set_reader_behind(struct raft *r, bool is_behind)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    if (r->role == RAFT_LEADER)
+        r->leader.throttle.reader_until_ms = is_behind ? r->now_ms + PAUSE_MAX_MS + INTERVAL_MS : 0;
 }
 
 void raft_copy_set_sizes(struct raft *r, uint64_t snapshot_bytes, uint64_t log_room_bytes)
@@ -107,6 +134,14 @@ void raft_copy_set_sizes(struct raft *r, uint64_t snapshot_bytes, uint64_t log_r
     r->leader.throttle.log_room_bytes = log_room_bytes;
 }
 
+void raft_copy_set_floor(struct raft *r, uint32_t percent)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    ASSERT(percent <= 100);
+    if (r->role == RAFT_LEADER)
+        r->leader.throttle.least_percent = percent;
+}
+
 void raft_copy_count_logged(struct raft *r, uint64_t bytes)
 {
     struct raft_leader *l = &r->leader;
@@ -116,8 +151,8 @@ void raft_copy_count_logged(struct raft *r, uint64_t bytes)
     t->logged += bytes;
     for (struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++)
         if (p->copy.phase != RAFT_COPY_NONE && !p->down)
-            p->copy.debt = min_u64(p->copy.debt + bytes, 2 * allowance(r));
-    uint64_t rate = allowed_rate(r);
+            p->copy.debt = min_u64(p->copy.debt + bytes, 2 * raft_copy_allowance(r));
+    uint64_t rate = min_u64(allowed_rate(r), reader_rate(r));
 
     if (rate == RAFT_NEVER)
         return;
@@ -139,13 +174,23 @@ void raft_copy_count_received(const struct raft *r, struct raft_peer *p, uint64_
     c->advanced_ms = r->now_ms;
 }
 
-uint64_t raft_copy_writes_due_ms(const struct raft *r)
+static uint64_t due_ms_at(const struct raft *r, uint64_t (*rate)(const struct raft *))
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
     uint64_t due_ms = token_bucket_due_us(&r->leader.throttle.writes) / 1000;
 
     ASSERT(due_ms <= r->now_ms + PAUSE_MAX_MS);
-    return due_ms > r->now_ms && allowed_rate(r) != RAFT_NEVER ? due_ms : 0;
+    return due_ms > r->now_ms && rate(r) != RAFT_NEVER ? due_ms : 0;
+}
+
+uint64_t raft_copy_writes_due_ms(const struct raft *r)
+{
+    return due_ms_at(r, allowed_rate);
+}
+
+uint64_t raft_copy_reader_due_ms(const struct raft *r)
+{
+    return due_ms_at(r, reader_rate);
 }
 
 void raft_copy_measure_rates(struct raft *r)
@@ -163,7 +208,9 @@ void raft_copy_measure_rates(struct raft *r)
         t->demand = max_u64(t->demand, rate);
     else
         t->demand = (3 * t->demand + rate) / 4;
-    t->logged = 0;
+    if (r->commit != t->commit || r->commit == r->last.index)
+        t->committing_ms = r->now_ms;
+    t->commit = r->commit;
     t->engaged = false;
     t->measured_ms = r->now_ms;
     for (struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++) {
@@ -171,11 +218,13 @@ void raft_copy_measure_rates(struct raft *r)
 
         c->rate = (c->rate + c->received * 1000 / elapsed_ms) / 2;
         c->received = 0;
-        if (c->debt <= allowance(r) / 2)
+        if (c->debt <= raft_copy_allowance(r) / 2)
             c->low_debt_ms = r->now_ms;
         if (!is_outrun(r, c))
             c->kept_pace_ms = r->now_ms;
+        raft_lag_measure(r, p, elapsed_ms);
     }
+    t->logged = 0;
 }
 
 static enum raft_copy_phase next_phase(const struct raft *r, const struct raft_peer *p)
@@ -184,8 +233,8 @@ static enum raft_copy_phase next_phase(const struct raft *r, const struct raft_p
         return RAFT_COPY_ROWS;
     if (!p->answered || p->down || p->probing)
         return RAFT_COPY_LOG;
-    bool must_catch_up =
-        p->copy.phase != RAFT_COPY_NONE || (p->member.learner && !raft_change_is_non_voting(r, p));
+    bool must_catch_up = p->copy.phase != RAFT_COPY_NONE || p->lag.released ||
+                         (p->member.learner && !raft_change_is_non_voting(r, p));
 
     return must_catch_up && (p->next <= r->commit || (p->condition & RAFT_REPLAYING))
                ? RAFT_COPY_LOG
@@ -200,12 +249,14 @@ void raft_copy_update_phase(const struct raft *r, struct raft_peer *p)
     ASSERT(c->phase != RAFT_COPY_NONE || c->debt == 0);
     if (p->down)
         c->advancing_since_ms = r->now_ms;
+    p->lag.released &= phase != RAFT_COPY_NONE;
     if (phase == c->phase)
         return;
     if (phase == RAFT_COPY_NONE)
         *c = (struct raft_copy){0};
     c->phase = phase;
     c->advanced_ms = c->kept_pace_ms = c->low_debt_ms = c->advancing_since_ms = r->now_ms;
+    raft_lag_begin_phase(p);
 }
 
 /* Neither a short lag nor a member that takes nothing counts. */
@@ -224,6 +275,7 @@ bool raft_copy_status(const struct raft *r, const struct node_id *node,
     if (at < 0 || r->leader.peers[at].replaced)
         return false;
     const struct raft_copy *c = &r->leader.peers[at].copy;
+    bool released = r->leader.peers[at].lag.released && !r->leader.peers[at].down;
     bool replaying = c->phase == RAFT_COPY_LOG;
     uint64_t done = replaying && c->bytes == 0 ? c->all_received : c->bytes;
 
@@ -233,6 +285,7 @@ bool raft_copy_status(const struct raft *r, const struct node_id *node,
         .rate = c->rate,
         .restarts = c->restarts,
         .replaying = replaying,
-        .slow = r->now_ms >= min_u64(c->advanced_ms, c->kept_pace_ms) + SLOW_MS};
-    return c->phase == RAFT_COPY_ROWS || c->bytes > 0 || is_in_long_catch_up(r, c);
+        .released = released,
+        .slow = released || r->now_ms >= min_u64(c->advanced_ms, c->kept_pace_ms) + SLOW_MS};
+    return c->phase == RAFT_COPY_ROWS || c->bytes > 0 || released || is_in_long_catch_up(r, c);
 }

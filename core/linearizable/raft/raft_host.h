@@ -121,6 +121,10 @@ struct raft_host {
     /* The checkpoint of the last staged piece; empty if there is none. After a restart it may be that of an earlier piece, and
      * any rows of the later ones may remain. The host then raises its `complete` to theirs. */
     struct slice (*snapshot_checkpoint)(void *context);
+
+    /* About how many bytes the log has from this entry on, which is after the base. If it is NULL, the leader neither
+     * releases a slow member nor skips its backlog. */
+    uint64_t (*log_bytes)(void *context, uint64_t from);
 };
 
 #define RAFT_REMOTE_WINDOWS  4

@@ -67,10 +67,36 @@ struct raft_copy {
     uint64_t all_received;       /* bytes of snapshots and entries */
 };
 
+/* Sums over some time. */
+struct raft_span {
+    uint64_t ms, starved_ms;   /* see `is_starved` */
+    uint64_t logged, received; /* bytes; by the leader and by one member */
+};
+
+/* See raft_lag.c. */
+struct raft_lag {
+    uint64_t base;     /* the member gets a snapshot in place of the entries up to this one */
+    uint64_t received; /* bytes since the last measurement */
+    uint64_t gained;   /* bytes by which its backlog is below its peak */
+    bool is_starved;   /* it has all pieces of its snapshot that the host has supplied */
+    bool released;
+    uint32_t releases; /* in this term */
+    uint64_t released_ms;
+    uint64_t retry_percent; /* the release ends if it takes so much of the load */
+    struct raft_span recent, trial;
+    struct raft_span rows; /* while its latest snapshots were sent */
+};
+
+#define RAFT_FLOOR_PERCENT 33 /* of their rate remain to the writers, unless a debt lasts */
+
 struct raft_throttle {
     uint64_t snapshot_bytes, log_room_bytes; /* see raft_copy_set_sizes() */
+    uint32_t least_percent;                  /* see raft_copy_set_floor() */
+    uint64_t reader_until_ms;                /* see raft_copy_set_reader_behind() */
     uint64_t demand;                         /* the rate of the log without the throttle */
     uint64_t measured_ms;
+    uint64_t commit;            /* at that time */
+    uint64_t committing_ms;     /* when it last rose, or was at the end of the log */
     uint64_t logged;            /* bytes since then */
     bool engaged;               /* since then */
     struct token_bucket writes; /* at the floor's rate */
@@ -104,6 +130,7 @@ struct raft_peer {
     } retention;
     struct raft_window window;
     struct raft_copy copy;
+    struct raft_lag lag;
     struct raft_stream stream;
 };
 
@@ -159,6 +186,7 @@ struct raft {
     uint64_t staged_index; /* the start of a staged snapshot that can be resumed, or 0 */
     bool complete_flushed; /* as in struct raft_stored */
     uint8_t room;          /* RAFT_SHORT and RAFT_FULL */
+    uint64_t slow_voter;   /* the last one that this replica has released, in any term */
     bool damaged, unfit, upgraded, snapshots_upgraded, snapshots_resume;
     uint8_t degraded; /* 0, RAFT_BAD_LINK or RAFT_DEGRADED; more is worse */
 
@@ -198,6 +226,12 @@ static inline void *raft_send_context(const struct raft *r)
 static inline uint64_t raft_datacenter(const struct raft *r, const struct node_id *node)
 {
     return r->options.datacenter != NULL ? r->options.datacenter(raft_send_context(r), node) : 0;
+}
+
+/* The peer is sent only the entries after this index. A leader that cannot flush or read its rows skips none. */
+static inline uint64_t raft_lag_base(const struct raft *r, const struct raft_peer *p)
+{
+    return p->lag.base > r->base.index && r->room == 0 && !r->damaged ? p->lag.base : r->base.index;
 }
 
 /* raft.c */
@@ -281,6 +315,16 @@ void raft_copy_update_phase(const struct raft *r, struct raft_peer *p);
 void raft_copy_count_logged(struct raft *r, uint64_t bytes);
 void raft_copy_count_received(const struct raft *r, struct raft_peer *p, uint64_t bytes);
 void raft_copy_measure_rates(struct raft *r);
+/* The debt that throttles nobody. */
+uint64_t raft_copy_allowance(const struct raft *r);
+bool raft_copy_has_lasting_debt(const struct raft *r, const struct raft_copy *c);
+bool raft_copy_throttles(const struct raft *r, const struct raft_peer *p);
+uint64_t raft_copy_throttled_rate(const struct raft *r, const struct raft_peer *p);
+
+/* raft_lag.c */
+void raft_lag_begin_phase(struct raft_peer *p);
+void raft_lag_on_rejection(const struct raft *r, struct raft_peer *p);
+void raft_lag_measure(struct raft *r, struct raft_peer *p, uint64_t elapsed_ms);
 
 /* raft_retain.c */
 /* On the leader: what all replicas should keep. */

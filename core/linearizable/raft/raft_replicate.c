@@ -54,7 +54,7 @@ static void probe_from(struct raft *r, struct raft_peer *p, uint64_t index)
 {
     ASSERT(index >= p->match && index <= r->last.index);
     raft_window_release(&p->window, RAFT_NEVER);
-    p->next = max_u64(index, r->base.index) + 1;
+    p->next = max_u64(index, raft_lag_base(r, p)) + 1;
     p->probing = true;
     p->ack.goal = 0;
 }
@@ -63,14 +63,15 @@ static void on_rejection(struct raft *r, struct raft_peer *p, const struct raft_
 {
     ASSERT(m->rejected > 0);
     /* If the base moves within every round trip, no answer is ever that to the latest probe. */
-    p->behind |= p->probing && m->rejected > p->match && m->rejected <= r->base.index;
+    p->behind |= p->probing && m->rejected > p->match && m->rejected <= raft_lag_base(r, p);
     if (m->rejected <= p->match || (p->probing && m->rejected != p->next - 1))
         return;
     uint64_t common = max_u64(raft_log_search(r, m->hint_index, m->hint_term), p->match);
 
     ASSERT(common < m->rejected);
     probe_from(r, p, common);
-    p->behind = common < r->base.index;
+    raft_lag_on_rejection(r, p);
+    p->behind = common < raft_lag_base(r, p);
     if (!p->behind)
         p->retry_due_ms = 0;
 }
@@ -91,6 +92,7 @@ int raft_replicate_on_done(struct raft *r, struct raft_peer *p,
     uint64_t in_flight = p->window.bytes;
 
     raft_window_release(&p->window, p->match);
+    p->lag.received += in_flight - p->window.bytes;
     if (p->copy.phase == RAFT_COPY_LOG && p->window.bytes < in_flight)
         raft_copy_count_received(r, p, in_flight - p->window.bytes);
     raft_timing_stop(r, &p->ack, p->match);
@@ -197,8 +199,8 @@ uint64_t raft_replicate_flush(struct raft *r, struct raft_peer *p)
     ASSERT(r->role == RAFT_LEADER);
     if (p->down || p->replaced)
         return RAFT_NEVER;
-    if (p->next <= r->base.index)
-        probe_from(r, p, r->base.index);
+    if (p->next <= raft_lag_base(r, p))
+        probe_from(r, p, raft_lag_base(r, p));
     unsigned batches = 0;
 
     while (batches < FLUSH_BATCHES && may_send_entries(r, p) && send_batch(r, p))

@@ -34,7 +34,7 @@ uint64_t raft_log_needed(const struct raft *r)
         if (p->stream.id != 0)
             needed = min_u64(needed, p->stream.start.index);
         else if (!p->down && !p->replaced)
-            needed = min_u64(needed, p->match);
+            needed = min_u64(needed, max_u64(p->match, p->lag.base));
     }
     return max_u64(needed, r->base.index);
 }
@@ -47,7 +47,7 @@ static bool needs_snapshot(const struct raft_peer *p)
 /* The peer needs the entries after this index. */
 static uint64_t needed_by(const struct raft *r, const struct raft_peer *p)
 {
-    return needs_snapshot(p) || p->match < r->base.index ? p->retention.index : p->match;
+    return needs_snapshot(p) || p->match < raft_lag_base(r, p) ? p->retention.index : p->match;
 }
 
 struct raft_retention raft_log_retention(const struct raft *r)

@@ -42,7 +42,7 @@ void raft_snapshot_close(struct raft *r, struct raft_peer *p)
 /* The receiver replays its log from the snapshot's start, so neither log may begin after it. */
 static uint64_t least_start(const struct raft *r, const struct raft_peer *p)
 {
-    return max_u64(r->base.index, p->base_index);
+    return max_u64(raft_lag_base(r, p), p->base_index);
 }
 
 /* The other replicas may have discarded any entry that was applied before the probe, and could not resume from there. So a
@@ -67,9 +67,10 @@ static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
                         const struct raft_checkpoint *staged)
 {
     const struct node_id *node = &p->member.node;
-    /* The snapshot may replace its data centre's only copy, so it must be usable without this leader's log. */
-    bool exact =
-        p->remote && r->snapshots_upgraded && p->member.learner && r->host.snapshot_point != NULL;
+    /* The snapshot may replace its data centre's only copy, so it must be usable without this leader's log. A released
+     * member might never replay that log, and would have no usable rows meanwhile. */
+    bool exact = ((p->remote && p->member.learner) || p->lag.released) && r->snapshots_upgraded &&
+                 r->host.snapshot_point != NULL;
     bool resumed = can_resume(r, p, staged);
     uint64_t least = !resumed ? least_new_start(r, p)
                      : exact  ? staged->complete
@@ -84,7 +85,7 @@ static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
         return;
     ASSERT(start.index >= least && start.index <= r->applied);
     ASSERT(start.term == raft_log_term(r, start.index));
-    if (p->remote && r->host.snapshot_enlarge != NULL)
+    if ((p->remote || exact) && r->host.snapshot_enlarge != NULL)
         r->host.snapshot_enlarge(r->host.context, node, exact);
     resumed = resumed && r->host.snapshot_seek(r->host.context, node, staged->cursor) == 0;
     p->stream = (struct raft_stream){
@@ -237,6 +238,7 @@ uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p)
 
     ASSERT(r->role == RAFT_LEADER);
     raft_copy_update_phase(r, p);
+    p->lag.is_starved = false;
     if (p->copy.phase != RAFT_COPY_ROWS || p->down || p->replaced || r->damaged) {
         raft_snapshot_close(r, p);
         return RAFT_NEVER;
@@ -255,6 +257,7 @@ uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p)
     for (unsigned left = s->nonce != 0 ? FLUSH_PIECES : 1; may_send(s) && send_piece(r, p);)
         if (--left == 0 && may_send(s))
             return r->now_ms + 1;
+    p->lag.is_starved = may_send(s) && s->next == s->acked;
     if (may_send(s))
         return r->now_ms + r->options.retry_ms;
     return s->due_ms > r->now_ms ? s->due_ms : r->now_ms + r->options.retry_ms;
@@ -278,6 +281,7 @@ static void acknowledge(struct raft *r, struct raft_peer *p, uint64_t piece)
 
     ASSERT(s->acked < piece && piece <= s->fresh);
     raft_copy_count_received(r, p, bytes_before(p, piece) - p->copy.bytes);
+    p->lag.received += bytes_before(p, piece) - p->copy.bytes;
     p->copy.bytes = bytes_before(p, piece);
     s->acked = piece;
     s->next = max_u64(s->next, piece);

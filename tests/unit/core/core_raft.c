@@ -493,6 +493,49 @@ static void a_slow_snapshot_lowers_the_floor_only_if_the_log_would_not_fit(void 
     assert_in_range(write_for(3, 300), 3, 5);
 }
 
+static void a_configured_floor_limits_the_throttle_or_turns_it_off(void **state)
+{
+    (void)state;
+    begin_endless_snapshot();
+    raft_copy_set_floor(A->raft, 60);
+    assert_in_range(write_for(20, 300), 57, 63);
+    raft_copy_set_floor(A->raft, 100);
+    assert_int_equal(write_for(2, 300), 100);
+}
+
+/* Returns the entries of the last second. */
+static int write_beside_reader(int seconds, bool is_behind)
+{
+    int entries = 0;
+
+    for (int step = 1; step <= 100 * seconds; step++) {
+        kit.now_ms += 10;
+        raft_link_up(A->raft, &B->id);
+        kit_exchange(3);
+        assert_int_equal(raft_copy_writes_due_ms(A->raft), 0);
+        if (raft_copy_reader_due_ms(A->raft) == 0) {
+            if (is_behind)
+                raft_copy_set_reader_behind(A->raft, true);
+            propose(A, 10);
+            entries += step > 100 * (seconds - 1);
+        }
+    }
+    return entries;
+}
+
+static void a_reader_that_is_behind_leaves_the_writers_a_ninth(void **state)
+{
+    (void)state;
+    assert_int_equal(write_beside_reader(3, false), 100);
+    assert_in_range(write_beside_reader(3, true), 9, 13);
+    raft_copy_set_reader_behind(A->raft, false);
+    assert_int_equal(raft_copy_reader_due_ms(A->raft), 0);
+    assert_in_range(write_beside_reader(3, true), 9, 13);
+    assert_int_equal(write_beside_reader(2, false), 100); /* it has vanished */
+    raft_copy_set_floor(A->raft, 100);
+    assert_int_equal(write_beside_reader(2, true), 100);
+}
+
 static void only_a_long_catch_up_from_the_log_is_reported(void **state)
 {
     struct raft_copy_status status;
@@ -531,6 +574,8 @@ int main(void)
         TEST(a_lasting_debt_slows_the_writers_below_the_pace_of_the_receiver),
         TEST(writers_are_throttled_before_all_nodes_can_resume_snapshots),
         TEST(a_slow_snapshot_lowers_the_floor_only_if_the_log_would_not_fit),
+        TEST(a_configured_floor_limits_the_throttle_or_turns_it_off),
+        TEST(a_reader_that_is_behind_leaves_the_writers_a_ninth),
         TEST(only_a_long_catch_up_from_the_log_is_reported),
         TEST(a_step_back_in_time_begins_a_new_message),
         TEST(reads_of_one_iteration_share_a_round),

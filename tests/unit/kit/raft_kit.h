@@ -222,7 +222,8 @@ static inline struct raft_host kit_host(struct kit_node *n)
                               kit_snapshot_seek,
                               kit_snapshot_stage,
                               kit_snapshot_ready,
-                              kit_snapshot_checkpoint};
+                              kit_snapshot_checkpoint,
+                              NULL};
 }
 
 static inline uint64_t kit_datacenter(void *context, const struct node_id *node)
