@@ -214,12 +214,10 @@ static void toggle_distance(struct worker *unused)
     world.round_trip_ms = world.round_trip_ms > 0 ? 0 : below(200);
 }
 
-/* No rollback is possible once a database has shards or settings, or the cluster several data centres. */
 static void change_release(struct worker *w)
 {
     kill_node(w);
-    w->node->old =
-        !w->node->old && world.shard_bits == 0 && world.dc_count == 0 && !world.followers;
+    w->node->old = !w->node->old;
     rings_gossip();
 }
 

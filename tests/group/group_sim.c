@@ -249,7 +249,6 @@ static void create(uint64_t whole_seed, bool sharded, bool placed, bool log)
     world.logging = log;
     world.now_ms = 1000;
     world.node_count = placed ? NODES : PLAIN_NODES;
-    world.streams.shared = world.protocol == STREAMS_SHARED_PROTOCOL;
     streams_seed(&world.streams, seed);
     uint32_t nodes = chance(50) ? 3 : 1 + below(5);
     const struct profile *p = &world.profile;

@@ -492,7 +492,7 @@ static void take_view(struct worker *w)
     w->ring = rings_publish(w->node);
     for (uint16_t i = 0; i < w->ring->view.member_count; i++)
         if (node_of(&w->ring->view.members[i].id)->old)
-            w->ring->view.members[i].protocol = PROTOCOL_GROUP_TIME - 1;
+            w->ring->view.members[i].protocol = PROTOCOL_OLDEST;
     group_set_view(w->set, &w->ring->view, &w->ring->index);
     free(old);
 }

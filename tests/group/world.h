@@ -83,7 +83,7 @@ struct node {
     bool stopping, starving;
     bool is_faulty; /* in all views */
     uint16_t worker_count;
-    bool old; /* it speaks the protocol before PROTOCOL_GROUP_TIME */
+    bool old; /* it runs the last release, which speaks PROTOCOL_OLDEST */
     int64_t skew_ms;
     uint64_t slow_disk_ms;   /* added to all work of its disks */
     uint32_t loss;           /* per cent of the messages between it and other nodes */

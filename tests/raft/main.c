@@ -104,7 +104,11 @@ int main(int argc, char **argv)
             return 2;
         case 'v':
             world.protocol = (int)strtol(optarg, NULL, 10);
-            break;
+            if (world.protocol >= PROTOCOL_OLDEST && world.protocol <= PROTOCOL_NEWEST)
+                break;
+            fprintf(stderr, "raft-sim: --protocol takes %d to %d, not '%s'\n", PROTOCOL_OLDEST,
+                    PROTOCOL_NEWEST, optarg);
+            return 2;
         case 'w':
             world.slow = true;
             break;

@@ -595,7 +595,6 @@ static void choose_profile(struct profile *p)
 static void reset(uint64_t seed, bool tracing)
 {
     timeline_clear();
-    world.streams.shared = world.protocol == STREAMS_SHARED_PROTOCOL;
     streams_seed(&world.streams, seed);
     world.now_ms = world.hash = world.messages = world.next_value = 0;
     world.losses = 0;
@@ -701,7 +700,7 @@ bool run_seed(uint64_t seed, bool tracing)
     if (!heal())
         return !run_failed();
     drill_serving();
-    if (!run_failed() && world.wanted_count >= 3 && world.protocol >= PROTOCOL_RESUMED_SNAPSHOTS)
+    if (!run_failed() && world.wanted_count >= 3)
         drill_interrupted_snapshot();
     drill_idle();
     for (size_t i = 0; i < sizeof drills / sizeof *drills; i++)

@@ -28,12 +28,8 @@ enum random_stream {
 #define RANDOM_STREAM RANDOM_RUN
 #endif
 
-/* Runs that are held at this protocol version share one generator, which keeps the seeds that are pinned at it. */
-#define STREAMS_SHARED_PROTOCOL 8
-
 struct random_streams {
     struct rand of[RANDOM_STREAMS];
-    bool shared; /* all sources draw from the first generator */
 };
 
 static inline void streams_seed(struct random_streams *streams, uint64_t seed)
@@ -48,7 +44,7 @@ static inline void streams_seed(struct random_streams *streams, uint64_t seed)
 
 static inline struct rand *streams_get(struct random_streams *streams, enum random_stream stream)
 {
-    return &streams->of[streams->shared ? RANDOM_RUN : stream];
+    return &streams->of[stream];
 }
 
 #endif

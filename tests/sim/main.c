@@ -3,6 +3,7 @@
 #include "tests/sim/sim.h"
 
 #include "base/check.h"
+#include "core/protocol.h"
 #include "tests/group/group_sim.h"
 #include "tests/sim/excuse.h"
 #include "tests/sim/mergeable/relaxed.h"
@@ -309,7 +310,8 @@ static void usage(FILE *out)
         "--lagging is --ring with nodes that often hear of a change late, and few other faults;\n"
         "--relaxed is --mergeable with commands inside scripts, and with conditional writes;\n"
         "--archives is --groups with incremental backups;\n"
-        "--protocol N holds the groups at that version of core/protocol.h, from 8 on;\n"
+        "--protocol N holds the groups at that version of core/protocol.h, which this build must "
+        "speak;\n"
         "--followers is --groups with clients that read from followers;\n"
         "--cold has requests of database 0 wait for pages that are not in memory;\n"
         "--trace prints the trace hash of each seed, --log every event;\n"
@@ -414,7 +416,7 @@ int main(int argc, char **argv)
             b.database_0 = b.groups = b.mergeable = false;
         else if (c == 'K')
             b.groups = b.mergeable = b.datacenters = false;
-        else if (c == 'v')
+        else if (c == 'v' && atoi(optarg) >= PROTOCOL_OLDEST && atoi(optarg) <= PROTOCOL_NEWEST)
             b.protocol = (uint8_t)atoi(optarg);
         else if (c == 'j')
             b.jobs = (unsigned)atoi(optarg);

@@ -33,7 +33,7 @@ static uint64_t attempt_duration_ms(const struct raft *r, const struct raft_peer
     const struct raft_leader *l = &r->leader;
     uint64_t duration_ms = raft_timing_catch_up_ms(r, successor);
 
-    if (raft_change_wanted(r, &r->options.node))
+    if (raft_change_wanted(r, &r->options.node) || RAFT_BUG(HANDOVER_IGNORES_SLOW_VOTER))
         return duration_ms;
     for (const struct raft_peer *p = l->peers; p < l->peers + l->peer_count; p++)
         if (!p->member.learner && (p->condition & RAFT_SLOW))
@@ -170,7 +170,7 @@ uint64_t raft_transfer_flush(struct raft *r)
         raft_send(r, &p->member, &(struct raft_msg){.kind = RAFT_MSG_TAKE_OVER});
         l->take_over_due_ms = r->now_ms + r->options.retry_ms;
         /* With a faster disk, this replica would win every election before the successor has synced its vote. */
-        if (p->condition & RAFT_SLOW)
+        if ((p->condition & RAFT_SLOW) && !RAFT_BUG(LEAVER_STANDS_AGAIN))
             r->abstain_until_ms = r->now_ms + 2 * raft_timing_catch_up_ms(r, p);
     }
     return min_u64(l->take_over_due_ms, l->transfer_until_ms);
