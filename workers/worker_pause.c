@@ -136,8 +136,7 @@ static bool takes_part(const struct worker *w, uint16_t member)
 
     if (member == w->view.self)
         return true;
-    return (m->state != MEMBER_LEFT || (m->lingers && !link_set_lost(w->links, member))) &&
-           (m->protocol == 0 || m->protocol >= PROTOCOL_CLUSTER_PAUSE);
+    return m->state != MEMBER_LEFT || (m->lingers && !link_set_lost(w->links, member));
 }
 
 static void ask_worker(struct worker *w, struct round *r, uint16_t member, uint16_t worker)

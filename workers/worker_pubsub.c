@@ -3,7 +3,6 @@
  * Subscribers cannot move as leaders do, so the two ends of a bad link talk through a third node. A change of the route
  * can reorder messages. The receiver takes that for a loss, and disconnects its subscribers. */
 #include "base/err.h"
-#include "core/protocol.h"
 #include "core/ring/pairing.h"
 #include "workers/worker.h"
 
@@ -17,14 +16,12 @@ static struct hop next_hop(const struct worker *w, uint16_t member, uint16_t wor
 {
     const struct ring_view *v = &w->view;
 
-    if (v->members[member].degraded != DEGRADED_LINK || !ring_avoids(v, member) ||
-        v->members[member].protocol < PROTOCOL_DEGRADED_NODES)
+    if (v->members[member].degraded != DEGRADED_LINK || !ring_avoids(v, member))
         return (struct hop){member, worker};
     for (uint16_t i = 0; i < v->member_count; i++) {
         const struct member *m = &v->members[i];
 
-        if (m->degraded == DEGRADED_NO && m->state < MEMBER_FAULTY &&
-            m->protocol >= PROTOCOL_DEGRADED_NODES)
+        if (m->degraded == DEGRADED_NO && m->state < MEMBER_FAULTY && m->protocol != 0)
             return (struct hop){i, pairing_partner(w->index, m->workers)};
     }
     return (struct hop){member, worker};

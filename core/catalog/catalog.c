@@ -5,7 +5,6 @@
 #include "base/hash.h"
 #include "base/varint.h"
 #include "core/planted.h"
-#include "core/protocol.h"
 
 _Static_assert(LIMIT_DATABASES == 16, "the record of cutoffs has 16 databases");
 
@@ -126,11 +125,6 @@ uint32_t catalog_flushed_databases(const struct catalog *c)
 size_t catalog_loaded_bytes(const struct catalog *c)
 {
     return c->loaded_bytes;
-}
-
-uint8_t catalog_merged_protocol(const struct catalog *c)
-{
-    return c->merged_protocol;
 }
 
 size_t catalog_encoded_bytes(const struct catalog *c)
@@ -498,7 +492,7 @@ static int encode_entry(const struct entry *e, struct catalog_texts texts, struc
     uint8_t head[1 + CATALOG_REFERENCE_BYTES] = {with_text ? RECORD_SCRIPT : RECORD_NAME};
 
     catalog_pack_reference(&e->script.reference, head + 1);
-    int rc = texts.protocol >= PROTOCOL_SCRIPT_LOADERS ? encode_loads(&e->loads, out) : 0;
+    int rc = encode_loads(&e->loads, out);
 
     rc = rc != 0 ? rc : buf_append(out, head, sizeof head);
     return rc == 0 && with_text ? buf_append_string(out, e->script.text) : rc;
@@ -514,9 +508,7 @@ int catalog_encode(const struct catalog *c, uint64_t *position, struct catalog_t
 
     ASSERT(*position <= c->head && bytes > 0);
     for (enum catalog_kind kind = 0; kind < CATALOG_KINDS; kind++)
-        next[kind] = texts.unordered && kind >= CATALOG_UNORDERED_KINDS
-                         ? NULL
-                         : catalog_register_next(c, kind, &(uint64_t){*position});
+        next[kind] = catalog_register_next(c, kind, &(uint64_t){*position});
     for (size_t sum = 0; rc == 0 && sum < bytes && *position < c->head;) {
         enum catalog_kind first = CATALOG_KINDS;
 
@@ -540,7 +532,7 @@ int catalog_encode(const struct catalog *c, uint64_t *position, struct catalog_t
         }
     }
     /* An earlier position proves nothing: a register from before it may have moved behind it. */
-    if (rc == 0 && catalog_order_has_begun(c) && !texts.unordered &&
+    if (rc == 0 && catalog_order_has_begun(c) &&
         (*position == c->head || COORD_BUG(CATALOG_ORDER_BEFORE_HEAD)))
         rc = catalog_order_encode(&c->order, out);
     return rc;
@@ -587,8 +579,6 @@ static int take_script(struct catalog *c, struct slice *rest, const struct loads
         return -ERR_FORMAT;
     const struct loads unknown = {.at[UNKNOWN_LOADER] = r.loaded};
 
-    if (known != NULL)
-        c->merged_protocol = PROTOCOL_SCRIPT_LOADERS;
     return merge_script(c, &r, known != NULL ? known : &unknown, with_text ? &text : NULL, local);
 }
 

@@ -78,9 +78,6 @@ uint32_t catalog_flushed_databases(const struct catalog *c);
 
 size_t catalog_loaded_bytes(const struct catalog *c);
 
-/* The lowest protocol version that has all the records of scripts which this replica has merged; 0 for any. */
-uint8_t catalog_merged_protocol(const struct catalog *c);
-
 /* The bytes of a batch with all records, roughly. */
 size_t catalog_encoded_bytes(const struct catalog *c);
 
@@ -115,8 +112,6 @@ struct catalog_texts {
     bool all;
     uint64_t new_after; /* else those that were new to this replica at a later position, */
     bool only_local;    /* and with this, only if they came from this node */
-    uint8_t protocol;   /* the batch has only records that this version knows */
-    bool unordered;     /* the receiver is older than PROTOCOL_ORDERED_CATALOG */
 };
 
 /* Append a batch of the changes after *position, and advance that. It ends once its scripts have `bytes`, with or without

@@ -49,7 +49,6 @@ struct catalog {
     size_t loaded_bytes, cached_bytes, text_bytes, loads_bytes;
     size_t database_bytes[LIMIT_DATABASES]; /* of the scripts that each keeps loaded */
     uint64_t turnover; /* the bytes of all scripts that it has ever added, counted as cached */
-    uint8_t merged_protocol;
 
     struct catalog_registers registers[CATALOG_KINDS];
     size_t register_bytes;

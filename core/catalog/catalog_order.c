@@ -226,20 +226,3 @@ int catalog_order_apply(struct catalog *c, struct slice change)
         set_order(c, &result);
     return rc;
 }
-
-/* The digests of the files go last, so that a crash repeats an edit instead of losing it. */
-int catalog_order_apply_unordered(struct catalog *c, const struct catalog_draft *d,
-                                  uint64_t wall_ms, uint64_t age_ms)
-{
-    int rc = d->error;
-
-    ASSERT(!catalog_order_has_begun(c));
-    for (enum catalog_kind kind = 0; kind < CATALOG_UNORDERED_KINDS; kind++) {
-        const struct catalog_register *r;
-
-        for (uint64_t at = 0; rc == 0 && (r = catalog_register_next(d->writes, kind, &at)) != NULL;)
-            rc = catalog_register_backdate(c, kind, r->name, r->value, wall_ms,
-                                           kind == CATALOG_USER ? age_ms : 0);
-    }
-    return rc;
-}

@@ -136,9 +136,4 @@ int catalog_order_decode_change(struct slice change, struct catalog_order *resul
 /* Apply the change that was decided to follow this replica's last one. After -ERR_NOMEM, call it again. */
 int catalog_order_apply(struct catalog *c, struct slice change);
 
-/* Before the first era: write the registers of the kinds that every node knows, with the times of
- * catalog_register_backdate(). */
-int catalog_order_apply_unordered(struct catalog *c, const struct catalog_draft *d,
-                                  uint64_t wall_ms, uint64_t age_ms);
-
 #endif

@@ -190,26 +190,16 @@ void catalog_register_drop_before(struct catalog *c, uint64_t timestamp)
     }
 }
 
-int catalog_register_backdate(struct catalog *c, enum catalog_kind kind, struct slice name,
-                              struct slice value, uint64_t wall_ms, uint64_t age_ms)
+int catalog_register_set(struct catalog *c, enum catalog_kind kind, struct slice name,
+                         struct slice value, uint64_t wall_ms)
 {
-    const struct stored *old = find_stored(c, kind, name);
     struct catalog_register r = {.name = name,
                                  .value = value,
                                  .timestamp = catalog_next_timestamp(c, wall_ms),
                                  .digest = hash64(value.data, value.len),
                                  .local = true};
 
-    /* A timestamp in the future comes from a wrong clock, and must not block changes until then. */
-    if (age_ms > 0 && (old == NULL || old->r.timestamp / 1000 <= wall_ms))
-        r.timestamp = (wall_ms - min_u64(wall_ms, age_ms)) * 1000;
     return merge_register(c, kind, &r, true);
-}
-
-int catalog_register_set(struct catalog *c, enum catalog_kind kind, struct slice name,
-                         struct slice value, uint64_t wall_ms)
-{
-    return catalog_register_backdate(c, kind, name, value, wall_ms, 0);
 }
 
 /* Records. */

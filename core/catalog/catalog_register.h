@@ -18,15 +18,12 @@
 enum catalog_kind {
     CATALOG_LIBRARY,     /* catalog_library.h */
     CATALOG_USER,        /* catalog_users.h */
-    CATALOG_FILE_USERS,  /* workers/acl/acl_unordered.h; the first era drops them */
+    CATALOG_FILE_USERS,  /* only in the files of release 0.3.0; the first era drops them */
     CATALOG_READING,     /* catalog_users.h */
     CATALOG_HISTORY,     /* likewise */
     CATALOG_LAST_CHANGE, /* by node ID: the ID(8) of the last change that the node has asked for */
     CATALOG_KINDS
 };
-
-/* The kinds that nodes know before PROTOCOL_ORDERED_CATALOG. */
-#define CATALOG_UNORDERED_KINDS CATALOG_READING
 
 /* Valid until this register changes. */
 struct catalog_register {
@@ -59,9 +56,5 @@ struct slice catalog_register_value(const struct catalog *c, enum catalog_kind k
  * a merge must accept anything. -ERR_FORMAT: the name or value is too long or malformed; -ERR_NOMEM. */
 int catalog_register_set(struct catalog *c, enum catalog_kind kind, struct slice name,
                          struct slice value, uint64_t wall_ms);
-
-/* The same for a change that was made `age_ms` ago. It loses against the versions that were written since. */
-int catalog_register_backdate(struct catalog *c, enum catalog_kind kind, struct slice name,
-                              struct slice value, uint64_t wall_ms, uint64_t age_ms);
 
 #endif

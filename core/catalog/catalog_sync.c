@@ -50,7 +50,6 @@ struct request {
 
 struct peer {
     enum peer_state state;
-    bool unordered;
     uint64_t own_session, session;
     uint64_t serial, echo;
     uint64_t awaited_serial; /* a reply to this or a later one ends GREETING and SENDING */
@@ -84,7 +83,6 @@ struct catalog_sync {
     struct rounds rounds[CATALOG_SCOPES];
     uint64_t saved;
     bool disk_failing, held;
-    uint8_t protocol;
     struct buf message;
     struct peer peers[];
 };
@@ -119,7 +117,6 @@ static bool is_local(const struct catalog_sync *s, const struct peer *p)
 static void greet(const struct catalog_sync *s, struct peer *p, uint64_t session)
 {
     *p = (struct peer){.state = PEER_GREETING,
-                       .unordered = p->unordered,
                        .own_session = p->own_session,
                        .session = session,
                        .serial = p->serial,
@@ -141,25 +138,6 @@ void catalog_sync_set_peer(struct catalog_sync *s, uint32_t peer, bool exists)
         p->own_session = rand_next(&s->rand) | 1;
         greet(s, p, 0);
     }
-}
-
-/* Both sides have passed over records, so a new session starts from the beginning. */
-void catalog_sync_set_unordered(struct catalog_sync *s, uint32_t peer, bool unordered)
-{
-    ASSERT(peer < s->conf.peers);
-    struct peer *p = &s->peers[peer];
-    bool exists = p->state != PEER_ABSENT;
-
-    if (p->unordered == unordered)
-        return;
-    p->unordered = unordered;
-    catalog_sync_set_peer(s, peer, false);
-    catalog_sync_set_peer(s, peer, exists);
-}
-
-void catalog_sync_set_protocol(struct catalog_sync *s, uint8_t version)
-{
-    s->protocol = version;
 }
 
 static bool is_responsive(const struct catalog_sync *s, const struct peer *p, uint64_t now_ms)
@@ -323,8 +301,7 @@ static int take_batch(struct catalog_sync *s, struct peer *p, const struct catal
     /* The order in a delayed batch proves nothing: a register from before that batch may have moved behind it since. */
     bool is_complete = !has_gap && (h->to >= p->head || COORD_BUG(CATALOG_ORDER_BEFORE_HEAD));
     int rc = catalog_merge(s->catalog, batch,
-                           (from_worker ? CATALOG_FROM_LOCAL : 0) |
-                               (from_worker || p->unordered ? CATALOG_FROM_BYSTANDER : 0) |
+                           (from_worker ? CATALOG_FROM_LOCAL | CATALOG_FROM_BYSTANDER : 0) |
                                (is_complete ? 0 : CATALOG_FROM_GAP));
 
     if (rc == 0 && !has_gap)
@@ -415,12 +392,9 @@ static struct catalog_header header_for(const struct catalog_sync *s, const stru
 /* Another hub usually gets a text from the node where it was added, and a hub has what it has sent to a worker. */
 static struct catalog_texts texts_for(const struct catalog_sync *s, const struct peer *p)
 {
-    return (struct catalog_texts){
-        .all = p->needs_texts,
-        .unordered = p->unordered,
-        .new_after = p->greeted_at,
-        .only_local = !s->conf.is_hub || !is_local(s, p),
-        .protocol = s->protocol != 0 ? s->protocol : catalog_merged_protocol(s->catalog)};
+    return (struct catalog_texts){.all = p->needs_texts,
+                                  .new_after = p->greeted_at,
+                                  .only_local = !s->conf.is_hub || !is_local(s, p)};
 }
 
 static int send_message(struct catalog_sync *s, struct peer *p, bool with_batch, bool wants_reply)

@@ -44,12 +44,6 @@ void catalog_sync_free(struct catalog_sync *s);
 /* No peer exists at first. */
 void catalog_sync_set_peer(struct catalog_sync *s, uint32_t peer, bool exists);
 
-/* Is the peer older than PROTOCOL_ORDERED_CATALOG? At first it is not. */
-void catalog_sync_set_unordered(struct catalog_sync *s, uint32_t peer, bool unordered);
-
-/* The protocol version that all members speak. Until it is set, catalog_merged_protocol() stands in for it. */
-void catalog_sync_set_protocol(struct catalog_sync *s, uint8_t version);
-
 /* The message may be garbage. 0, -ERR_FORMAT or -ERR_NOMEM. */
 int catalog_sync_receive(struct catalog_sync *s, uint32_t peer, struct slice message,
                          uint64_t now_ms);

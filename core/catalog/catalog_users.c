@@ -189,14 +189,14 @@ static bool append_line(struct buf *out, const struct line *l)
            buf_append_varint(out, l->joined) == 0 && buf_append_string(out, l->marks) == 0;
 }
 
-struct slice catalog_users_last(const struct catalog *c, enum catalog_kind kind,
-                                const struct catalog_reader *reader)
+/* A standalone node can take a new ID and keep its catalog, so it falls back on the newest reading. */
+static struct slice last_reading(const struct catalog *c, const struct catalog_reader *reader)
 {
-    struct slice own = catalog_register_value(c, kind, reader->node), last = own;
+    struct slice own = catalog_register_value(c, CATALOG_READING, reader->node), last = own;
     const struct catalog_register *r;
 
-    for (uint64_t at = 0;
-         own.len == 0 && reader->is_alone && (r = catalog_register_next(c, kind, &at)) != NULL;)
+    for (uint64_t at = 0; own.len == 0 && reader->is_alone &&
+                          (r = catalog_register_next(c, CATALOG_READING, &at)) != NULL;)
         last = r->value;
     return last;
 }
@@ -266,7 +266,7 @@ static bool overrides_requirepass(const struct reading *r)
 void catalog_users_read_files(struct catalog_draft *d, const struct catalog_files *files,
                               const struct catalog_reader *reader)
 {
-    struct slice known = catalog_users_last(d->base, CATALOG_READING, reader);
+    struct slice known = last_reading(d->base, reader);
     struct line password = catalog_users_take_line(&known, true);
     struct reading r = {.d = d,
                         .reader = reader,

@@ -86,8 +86,4 @@ void catalog_users_draft_first(struct catalog_draft *d);
 void catalog_drift_find(const struct catalog *c, const struct slice *nodes, size_t count,
                         struct slice names, struct catalog_status *out);
 
-/* The reader's register. A standalone node can take a new ID and keep its catalog, so it falls back on the newest one. */
-struct slice catalog_users_last(const struct catalog *c, enum catalog_kind kind,
-                                const struct catalog_reader *reader);
-
 #endif

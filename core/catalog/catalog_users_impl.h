@@ -6,7 +6,7 @@
  *   CATALOG_READING  by node ID: a struct line for requirepass, and one for each user, sorted by name
  *   entry            a key(8), and a number
  *
- * Release 0.4.0 shares these formats, and ignores the keys that it does not know. */
+ * Release 0.4.0 has written the same formats, with fewer keys. */
 #ifndef CLOCKWISE_CORE_CATALOG_CATALOG_USERS_IMPL_H
 #define CLOCKWISE_CORE_CATALOG_CATALOG_USERS_IMPL_H
 

@@ -217,10 +217,8 @@ int catalog_file_rebuild(const char *dir, const struct catalog *catalog, char or
     while (rc == 0 && position != head) {
         struct buf batch = {0};
 
-        rc = catalog_encode(
-            catalog, &position,
-            (struct catalog_texts){.all = true, .protocol = catalog_merged_protocol(catalog)},
-            CATALOG_FILE_BATCH, &batch);
+        rc = catalog_encode(catalog, &position, (struct catalog_texts){.all = true},
+                            CATALOG_FILE_BATCH, &batch);
         if (rc == 0)
             rc = catalog_file_write(dir,
                                     position == head ? CATALOG_FILE_REPLACE : CATALOG_FILE_STAGE,

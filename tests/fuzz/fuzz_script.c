@@ -37,6 +37,7 @@ static struct script_runner *new_runner(void)
 
     if (engine.pubsub == NULL) {
         command_setup();
+        engine.scripts.catalog = catalog_new(1, NULL, NULL);
         engine.script_info = cmd_info_in_script;
         wake_fd = eventfd(0, EFD_NONBLOCK);
         engine.pubsub = pubsub_new(&(struct pubsub_clients){0}, 1);

@@ -22,14 +22,6 @@ static uint64_t new_birth(const struct acl_edit *e, struct slice name)
     return hash64_seed(name.data, name.len, e->seed) | UINT64_C(1) << 63;
 }
 
-/* Nodes from before the order give the users of their files births of their own. */
-static void put(struct acl_edit *e, struct slice name, uint64_t birth, struct slice rules)
-{
-    if (birth == CATALOG_FILE_BIRTH && !catalog_order_has_begun(e->draft->base))
-        birth = 0;
-    catalog_users_put(e->draft, name, (struct catalog_user){birth, rules});
-}
-
 /* One user. */
 
 static bool has_room(struct acl_edit *e, struct slice name, size_t bytes)
@@ -64,7 +56,7 @@ static bool put_changed(struct acl_edit *e, struct acl_user *u)
     if (e->exposed && acl_find(e->acl, name) == e->acl->standard && u->on && u->nopass)
         valid = refuse(e, "ERR " ACL_NEEDS_PASSWORD);
     if (valid && (valid = has_room(e, name, buf_len(&rules))))
-        put(e, name, u->birth, buf_slice(&rules));
+        catalog_users_put(e->draft, name, (struct catalog_user){u->birth, buf_slice(&rules)});
     buf_free(&rules);
     acl_user_unref(u);
     return valid;
@@ -111,7 +103,8 @@ static bool set_user(struct acl_edit *e, struct slice rest)
     return why == NULL && put_changed(e, u);
 }
 
-bool acl_edit_set_password(struct acl_edit *e, struct slice rule)
+/* `rule` is a hash with its '#', or "nopass". */
+static bool set_password(struct acl_edit *e, struct slice rule)
 {
     struct acl_user *u = acl_user_copy(e->acl->standard);
     const char *why = u == NULL ? ACL_NO_MEMORY : acl_user_apply(u, slice_str("resetpass"));
@@ -136,13 +129,14 @@ static void delete_users(struct acl_edit *e, struct slice names)
         const struct acl_user *u = acl_find(e->acl, name);
 
         if (u != NULL && u != e->acl->standard && !is_deleted(e, name)) {
-            put(e, name, 0, slice_str(""));
+            catalog_users_put(e->draft, name, (struct catalog_user){0, slice_str("")});
             e->count++;
         }
     }
 }
 
-void acl_edit_replace(struct acl_edit *e, struct slice name, struct slice rules)
+/* Empty rules remove the user. A user whose rules change gets a new birth, which closes its connections. */
+static void replace_user(struct acl_edit *e, struct slice name, struct slice rules)
 {
     const struct acl_user *old = acl_find(e->acl, name);
     struct buf before = {0};
@@ -152,7 +146,8 @@ void acl_edit_replace(struct acl_edit *e, struct slice name, struct slice rules)
     bool stays = old != NULL && (old == e->acl->standard || slice_equal(buf_slice(&before), rules));
 
     if (rules.len > 0 || old != e->acl->standard)
-        put(e, name, stays ? old->birth : new_birth(e, name), rules);
+        catalog_users_put(e->draft, name,
+                          (struct catalog_user){stays ? old->birth : new_birth(e, name), rules});
     buf_free(&before);
 }
 
@@ -160,12 +155,12 @@ void acl_edit_replace(struct acl_edit *e, struct slice name, struct slice rules)
 static void load_users(struct acl_edit *e, struct slice users)
 {
     for (struct slice name, rules; acl_catalog_take_user(&users, &name, &rules);)
-        acl_edit_replace(e, name, rules);
+        replace_user(e, name, rules);
     for (uint32_t i = 0; e->draft->error == 0 && i < e->acl->count; i++) {
         struct slice name = slice_str(e->acl->users[i]->name);
 
         if (catalog_register_find(e->draft->writes, CATALOG_USER, name) == NULL)
-            acl_edit_replace(e, name, slice_str(""));
+            replace_user(e, name, slice_str(""));
     }
 }
 
@@ -183,9 +178,9 @@ bool acl_edit_draft(struct acl_edit *e, struct slice request)
         delete_users(e, request);
         break;
     case ACL_EDIT_PASSWORD:
-        return acl_edit_set_password(e, varint_take_string(&request, &password) && password.len > 0
-                                            ? password
-                                            : slice_str("nopass"));
+        return set_password(e, varint_take_string(&request, &password) && password.len > 0
+                                   ? password
+                                   : slice_str("nopass"));
     case ACL_EDIT_LOAD:
         load_users(e, request);
         break;

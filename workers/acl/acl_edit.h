@@ -40,12 +40,4 @@ bool acl_edit_needs_login(const struct acl *a);
 /* Is no user left who can log in and change users? */
 bool acl_edit_is_locked_out(const struct acl *a);
 
-/* For acl_unordered.c. */
-
-/* Empty rules remove the user. A user whose rules change gets a new birth, which closes its connections. */
-void acl_edit_replace(struct acl_edit *e, struct slice name, struct slice rules);
-
-/* `rule` is a hash with its '#', or "nopass". */
-bool acl_edit_set_password(struct acl_edit *e, struct slice rule);
-
 #endif

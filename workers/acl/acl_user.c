@@ -399,13 +399,12 @@ int acl_user_describe_rules(const struct acl_user *u, struct buf *out)
     return rc;
 }
 
-int acl_user_describe_in(const struct acl_user *u, uint32_t database, bool selectors,
-                         struct buf *out)
+int acl_user_describe_in(const struct acl_user *u, uint32_t database, struct buf *out)
 {
     int rc =
         acl_user_may_use(u, database) ? describe_rule_set(u, false, out) : buf_printf(out, "-@all");
 
-    for (uint32_t i = 0; rc == 0 && selectors && i < u->selector_count; i++)
+    for (uint32_t i = 0; rc == 0 && i < u->selector_count; i++)
         if (acl_user_may_use(u->selectors[i], database))
             rc = describe_selector(u->selectors[i], false, out);
     return rc;

@@ -72,10 +72,8 @@ int acl_user_describe_commands(const struct acl_user *u, struct buf *out);
 int acl_user_describe_patterns(const struct acl_user *u, bool channels, struct buf *out);
 int acl_user_describe_databases(const struct acl_user *u, struct buf *out);
 
-/* Append the rules that hold in one database, in the form that acl_user_apply_text() reads. Without
- * `selectors` they may allow less than the user has. */
-int acl_user_describe_in(const struct acl_user *u, uint32_t database, bool selectors,
-                         struct buf *out);
+/* Append the rules that hold in one database, in the form that acl_user_apply_text() reads. */
+int acl_user_describe_in(const struct acl_user *u, uint32_t database, struct buf *out);
 
 /* The sets of rules: 0 is the user's own, and 1 to selector_count are its selectors. */
 static inline const struct acl_user *acl_user_rule_set(const struct acl_user *u, uint32_t index)

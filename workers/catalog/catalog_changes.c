@@ -1,13 +1,12 @@
 /* The hub's queue of changes to users and libraries. It drafts one at a time, and answers after a sync with the cluster. */
 #include "workers/catalog/catalog_host_impl.h"
 
-#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
 #include "base/rand.h"
 #include "workers/acl/acl_author.h"
-#include "workers/acl/acl_unordered.h"
+#include "workers/acl/acl_edit.h"
 #include "workers/catalog/functions_install.h"
 #include "workers/client/catalog_wait.h"
 
@@ -28,7 +27,6 @@ struct change {
     uint16_t worker;
     uint64_t id, sent_ms, seed, round;
     int status;
-    bool is_ordered;
     struct buf reply;    /* of its last draft */
     struct slice author; /* it follows the request */
     size_t len;
@@ -147,10 +145,7 @@ static void read_files(const struct catalog_host *h, struct acl_edit *e,
         .note = report != NULL ? acl_report_note : NULL,
         .context = report};
 
-    if (catalog_order_has_begun(h->catalog))
-        catalog_users_read_files(e->draft, files, &reader);
-    else
-        acl_unordered_read_files(e, files, &reader);
+    catalog_users_read_files(e->draft, files, &reader);
 }
 
 static void draft_files(const struct catalog_host *h, struct catalog_draft *d, uint64_t seed)
@@ -240,24 +235,8 @@ void catalog_changes_done(void *host, int status)
         buf_clear(&hub->users);
         hub->has_users = users.len == 0 || buf_append(&hub->users, users.data, users.len) == 0;
     }
-    c->is_ordered = catalog_order_has_begun(h->catalog);
     c->round = catalog_sync_start(h->sync, CATALOG_CLUSTER);
     push(&hub->made, c);
-}
-
-int catalog_changes_read_unordered(struct catalog_host *h, uint64_t age_ms)
-{
-    struct catalog_draft d = catalog_draft_begin(h->catalog, rand_id());
-
-    draft_files(h, &d, rand_id());
-    if (d.error == 0 && catalog_register_usage(d.writes, CATALOG_USER).registers > 0)
-        log_info("requirepass or the ACL file has changed; applying the changed users to the "
-                 "cluster%s",
-                 age_ms > 0 ? ", unless it has changed them since" : "");
-    int rc = catalog_order_apply_unordered(h->catalog, &d, clock_wall_ms(), age_ms);
-
-    catalog_draft_free(&d);
-    return rc;
 }
 
 /* The turn. */
@@ -311,20 +290,6 @@ static uint64_t expire_changes(struct catalog_host *h, uint64_t now_ms)
     return CATALOG_NEVER;
 }
 
-static void change_unordered(struct catalog_host *h)
-{
-    struct catalog_draft d = catalog_draft_begin(h->catalog, rand_id());
-
-    catalog_changes_draft(h, &d);
-    int rc = d.error != 0 ? d.error
-             : catalog_order_apply_unordered(h->catalog, &d, h->w->engine.wall_ms, 0) != 0
-                 ? -ERR_UNKNOWN
-                 : 0;
-
-    catalog_draft_free(&d);
-    catalog_changes_done(h, rc);
-}
-
 /* A data centre that has restarted as a whole first asks whether a failover has moved the voters. */
 bool catalog_changes_can_request(const struct catalog_host *h)
 {
@@ -344,12 +309,6 @@ uint64_t catalog_changes_turn(struct catalog_host *h, uint64_t now_ms)
     queue_files(h, now_ms);
     uint64_t due_ms = expire_changes(h, now_ms);
 
-    if (hub->queue.first == NULL || hub->requested)
-        return due_ms;
-    if (hub->mode == MODE_UNORDERED) {
-        change_unordered(h);
-        return now_ms;
-    }
     if (catalog_changes_can_request(h)) {
         hub->requested = true;
         catalog_paxos_request(hub->paxos, hub->queue.first->sent_ms);
@@ -369,18 +328,15 @@ static uint64_t answer_reload(struct catalog_host *h, uint64_t now_ms)
     return CATALOG_NEVER;
 }
 
-/* A majority has an ordered change, whatever the sync has reached. */
+/* A majority has the change, whatever the sync has reached. */
 uint64_t catalog_changes_answer(struct catalog_host *h, uint64_t now_ms)
 {
     bool had_edit = h->hub->edit_in_flight;
     struct catalog_progress ended = catalog_sync_progress(h->sync, CATALOG_CLUSTER);
     struct change_list *made = &h->hub->made;
 
-    while (made->first != NULL && made->first->round <= ended.round) {
-        struct change *c = take(made, NULL);
-
-        answer(h, c, c->is_ordered || ended.durable ? 0 : -ERR_UNKNOWN);
-    }
+    while (made->first != NULL && made->first->round <= ended.round)
+        answer(h, take(made, NULL), 0);
     /* A later reading may have waited for that edit. */
     return had_edit && !h->hub->edit_in_flight ? now_ms : answer_reload(h, now_ms);
 }

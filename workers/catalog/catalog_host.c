@@ -36,10 +36,8 @@ static int send_message(void *context, uint32_t peer, struct slice message)
     uint16_t worker = local ? (uint16_t)peer : HUB;
     int rc = link_set_send(w->links, member, worker, &m);
 
-    /* A link refuses this message until its first handshake has shown the peer's version. */
-    return rc == -ERR_UNAVAILABLE && (local || link_set_reachable(w->links, member, worker))
-               ? -ERR_AGAIN
-               : rc;
+    /* A worker of this node restarts in a moment, so a sync waits for it. */
+    return rc == -ERR_UNAVAILABLE && local ? -ERR_AGAIN : rc;
 }
 
 static void answer_waiters(struct catalog_host *h, enum catalog_scope scope)
@@ -59,19 +57,10 @@ static void answer_waiters(struct catalog_host *h, enum catalog_scope scope)
     }
 }
 
-bool catalog_host_lacks_protocol(const struct worker *w, uint8_t version)
-{
-    for (uint16_t i = 0; i < ring_node_count(&w->view); i++)
-        if (catalog_host_is_member(&w->view, i) && w->view.members[i].protocol != 0 &&
-            w->view.members[i].protocol < version)
-            return true;
-    return w->conf.cluster.protocol_max < version;
-}
-
-/* Before PROTOCOL_CATALOG, a node's changes to its users last until it stops. */
+/* A node that has never had a ring has nothing to save. */
 static bool keeps_file(const struct catalog_host *h)
 {
-    return h->w->engine.scripts.home != SCRIPTS_IN_ROWS || h->hub->saver.has_file;
+    return engine_has_ring(&h->w->engine) || h->hub->saver.has_file;
 }
 
 /* A node that ran alone has been taken into another ring. */
@@ -88,9 +77,7 @@ static bool is_foreign(const struct catalog_host *h)
 static void set_peers(struct catalog_host *h, bool restart)
 {
     const struct worker *w = h->w;
-    bool has_ring = engine_has_ring(&w->engine), runs = w->engine.scripts.home != SCRIPTS_IN_ROWS;
-    /* Every member has spoken PROTOCOL_ORDERED_CATALOG then, so one of an unknown version does. */
-    bool is_ordered = catalog_register_usage(h->catalog, CATALOG_READING).registers > 0;
+    bool has_ring = engine_has_ring(&w->engine);
 
     for (uint32_t worker = h->hub != NULL; worker < (h->hub != NULL ? w->workers : 1u); worker++) {
         if (restart)
@@ -104,11 +91,9 @@ static void set_peers(struct catalog_host *h, bool restart)
         if (restart || !node_id_equal(&h->members[i], &m->id))
             catalog_sync_set_peer(h->sync, peer, false);
         h->members[i] = m->id;
-        catalog_sync_set_unordered(h->sync, peer,
-                                   m->protocol != 0 ? catalog_host_is_old(m) : !is_ordered);
         catalog_sync_set_peer(h->sync, peer,
-                              (runs || is_ordered) && i < ring_node_count(&w->view) &&
-                                  i != w->view.self && catalog_host_is_member(&w->view, i));
+                              has_ring && i < ring_node_count(&w->view) && i != w->view.self &&
+                                  catalog_host_is_member(&w->view, i));
     }
 }
 
@@ -232,20 +217,9 @@ void catalog_host_link_down(struct worker *w)
 void catalog_host_view(struct worker *w)
 {
     struct catalog_host *h = w->catalog;
-    uint8_t protocol = ring_protocol(&w->view);
-    bool runs = engine_has_ring(&w->engine) && !catalog_host_lacks_protocol(w, PROTOCOL_CATALOG) &&
-                (protocol == 0 || protocol >= PROTOCOL_CATALOG);
 
-    w->engine.scripts.home = !runs           ? SCRIPTS_IN_ROWS
-                             : protocol == 0 ? SCRIPTS_UNDECIDED
-                                             : SCRIPTS_IN_CATALOG;
     h->timeout_ms =
         group_place_timeout_ms(&w->view, !w->view.groups.db0_linearizable, timeout_of(w));
-    /* An unknown version is no reason for an older format, which would lose the scripts' loaders for good. */
-    if (protocol != 0)
-        catalog_sync_set_protocol(h->sync, protocol);
-    if (protocol != 0 && h->hub != NULL)
-        catalog_saver_set_protocol(&h->hub->saver, protocol);
     schedule_turn(h);
     forget_if_foreign(h);
     if (h->hub != NULL)
@@ -261,8 +235,7 @@ static uint64_t files_digest(const struct catalog_hub *hub)
                        users.len > 0 ? hash64(users.data, users.len) : 0);
 }
 
-int catalog_host_read_files(struct worker *w, struct slice requirepass, const struct slice *users,
-                            uint64_t age_ms)
+int catalog_host_read_files(struct worker *w, struct slice requirepass, const struct slice *users)
 {
     struct catalog_host *h = w->catalog;
     struct catalog_hub *hub = h->hub;
@@ -285,14 +258,7 @@ int catalog_host_read_files(struct worker *w, struct slice requirepass, const st
     hub->read_ms = loop_now_us(w->loop) / 1000;
     hub->reading_due = true;
     schedule_turn(h);
-    /* A node that has never been in an older cluster has no digests of its files. */
-    if (catalog_register_find(h->catalog, CATALOG_READING, catalog_host_node(h)) != NULL ||
-        catalog_order_has_begun(h->catalog) ||
-        (hub->mode != MODE_UNORDERED &&
-         catalog_register_usage(h->catalog, CATALOG_FILE_USERS).registers == 0))
-        return 0;
-    hub->accepted_digest = files_digest(hub);
-    return catalog_changes_read_unordered(h, age_ms);
+    return 0;
 }
 
 bool catalog_host_defer_reload(struct worker *w)

@@ -22,10 +22,8 @@ void catalog_host_hub_down(struct worker *w);
 /* The rest is for worker 0. */
 
 /* It has read the node's files, as struct catalog_files has them. `users` is NULL if the aclfile has an error. Their edits take
- * effect as soon as they can. Only a cluster with an old member needs `age_ms`, for which the files have been unchanged.
- * 0 or -ERR_NOMEM. */
-int catalog_host_read_files(struct worker *w, struct slice requirepass, const struct slice *users,
-                            uint64_t age_ms);
+ * effect as soon as they can. 0 or -ERR_NOMEM. */
+int catalog_host_read_files(struct worker *w, struct slice requirepass, const struct slice *users);
 
 /* Within a reload that has read the files: it ends only when their edits are in force, or fails if that takes too long.
  * False if the files were edited, but this node takes part in no order of changes yet. */

@@ -4,7 +4,6 @@
 
 #include "core/catalog/catalog_paxos.h"
 #include "core/catalog/catalog_users.h"
-#include "core/protocol.h"
 #include "workers/acl/acl_report.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/catalog/catalog_saver.h"
@@ -16,7 +15,6 @@
 /* How this node changes users and libraries. */
 enum catalog_mode {
     MODE_NO_CLUSTER, /* it or its data centre waits to be joined, so it changes nothing */
-    MODE_UNORDERED,  /* by timestamps, because a member is older than PROTOCOL_ORDERED_CATALOG */
     MODE_UNDECIDED,  /* not yet: a member's version or the founding of the groups is unknown */
     MODE_ORDERED     /* by catalog_paxos.h, even if the first change has yet to be decided */
 };
@@ -101,14 +99,6 @@ static inline bool catalog_host_is_member(const struct ring_view *v, uint16_t me
                                    : m->going != MEMBER_GONE || m->state != MEMBER_FAULTY;
 }
 
-static inline bool catalog_host_is_old(const struct member *m)
-{
-    return m->protocol != 0 && m->protocol < PROTOCOL_ORDERED_CATALOG;
-}
-
-/* Is this node, or any other member, known not to speak this version? */
-bool catalog_host_lacks_protocol(const struct worker *w, uint8_t version);
-
 /* catalog_requests.c: each worker's side of a change. The functions named turn return when they are due again. */
 
 void catalog_requests_send(struct catalog_host *h, uint64_t token, struct slice author,
@@ -126,9 +116,6 @@ bool catalog_changes_can_request(const struct catalog_host *h);
 uint64_t catalog_changes_turn(struct catalog_host *h, uint64_t now_ms);
 uint64_t catalog_changes_answer(struct catalog_host *h, uint64_t now_ms);
 void catalog_changes_close(struct catalog_hub *hub);
-
-/* Before the order: apply the edits of the files now, as made `age_ms` ago. */
-int catalog_changes_read_unordered(struct catalog_host *h, uint64_t age_ms);
 
 /* catalog_voters.c: the hub's members, its contact with them, and its status. */
 

@@ -14,7 +14,6 @@ static void start_successor(struct catalog_saver *s)
 {
     s->step = CATALOG_FILE_STAGE;
     s->position = s->offset = 0;
-    s->file_protocol = 0;
 }
 
 /* A damaged file or a copy may lack a vote that this node has sent. */
@@ -44,7 +43,6 @@ int catalog_saver_open(struct catalog_saver *s)
                  s->dir, err_text(rc == -ERR_NOTWHOLE ? -ERR_CORRUPT : rc));
     s->step = CATALOG_FILE_APPEND;
     s->position = catalog_head(s->catalog);
-    s->protocol = s->file_protocol = catalog_merged_protocol(s->catalog);
     if (rc != 0)
         start_successor(s);
     s->has_file = rc != -ERR_NOTFOUND;
@@ -92,11 +90,6 @@ static void end_write(void *arg, int rc)
     s->wake(s->arg);
 }
 
-void catalog_saver_set_protocol(struct catalog_saver *s, uint8_t version)
-{
-    s->protocol = version;
-}
-
 void catalog_saver_rewrite(struct catalog_saver *s)
 {
     s->must_rewrite = true;
@@ -109,7 +102,7 @@ void catalog_saver_turn(struct catalog_saver *s)
 
     if (s->thread.busy || s->retry.armed)
         return;
-    if (s->protocol < s->file_protocol || s->must_rewrite)
+    if (s->must_rewrite)
         start_successor(s);
     s->must_rewrite = false;
     if (s->position == head && s->saved_vote == vote->serial)
@@ -117,10 +110,8 @@ void catalog_saver_turn(struct catalog_saver *s)
     /* This also restarts a successor that has not caught up with a flood of new scripts. */
     if (s->offset > 2 * catalog_encoded_bytes(s->catalog) + SLACK_BYTES)
         start_successor(s);
-    s->file_protocol = s->protocol;
     s->has_file = true;
-    int rc = catalog_encode(s->catalog, &s->position,
-                            (struct catalog_texts){.all = true, .protocol = s->protocol},
+    int rc = catalog_encode(s->catalog, &s->position, (struct catalog_texts){.all = true},
                             CATALOG_FILE_BATCH, &s->batch);
 
     s->reaches_head = s->position == head;

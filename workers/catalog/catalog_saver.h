@@ -23,8 +23,7 @@ struct catalog_saver {
     uint64_t vote, stamp;             /* likewise: the serial of the vote, and the order's stamp */
     uint64_t saved_vote, saved_stamp; /* what the disk has of them */
     bool reaches_head, must_rewrite;
-    bool has_file;                   /* one was there at the start, or a write has begun */
-    uint8_t protocol, file_protocol; /* for the next write, and the highest in the file */
+    bool has_file; /* one was there at the start, or a write has begun */
     struct buf batch;
 };
 
@@ -33,9 +32,6 @@ int catalog_saver_open(struct catalog_saver *s);
 
 /* Waits for a write in flight. */
 void catalog_saver_close(struct catalog_saver *s);
-
-/* The protocol version that all members speak. If it falls, the next turn rewrites the file. */
-void catalog_saver_set_protocol(struct catalog_saver *s, uint8_t version);
 
 /* The catalog has dropped what no later record would drop. */
 void catalog_saver_rewrite(struct catalog_saver *s);

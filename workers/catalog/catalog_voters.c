@@ -56,7 +56,7 @@ int catalog_voters_open(struct catalog_host *h)
 
 /* The members. */
 
-/* A node that has published its files may have promised, so it never writes a register by itself again. */
+/* A node that has published its files may have promised, so it takes part from then on. */
 static enum catalog_mode find_mode(struct catalog_host *h)
 {
     const struct worker *w = h->w;
@@ -67,11 +67,9 @@ static enum catalog_mode find_mode(struct catalog_host *h)
     if (catalog_order_has_begun(h->catalog) ||
         catalog_register_find(h->catalog, CATALOG_READING, catalog_host_node(h)) != NULL)
         return MODE_ORDERED;
-    if (catalog_host_lacks_protocol(w, PROTOCOL_ORDERED_CATALOG))
-        return MODE_UNORDERED;
     const struct catalog_files files = {buf_slice(&hub->requirepass), buf_slice(&hub->users), true};
 
-    return ring_protocol(&w->view) >= PROTOCOL_ORDERED_CATALOG && w->view.groups.founding != 0 &&
+    return ring_protocol(&w->view) != 0 && w->view.groups.founding != 0 &&
                    catalog_users_publish_files(h->catalog, catalog_host_node(h), &files,
                                                w->engine.wall_ms) == 0
                ? MODE_ORDERED
@@ -92,25 +90,20 @@ static void fill_members(const struct worker *w, struct catalog_members *out)
     for (uint8_t dc = 1; dc < datacenter_count(v); dc++)
         out->is_partial |= v->datacenters[dc].epoch == 0;
     for (uint32_t i = 0; i < out->count; i++)
-        out->at[i] = (struct catalog_member){
-            v->members[i].id,
-            i == v->self || (catalog_host_is_member(v, i) && !catalog_host_is_old(&v->members[i])),
-            v->members[i].state != MEMBER_FAULTY};
+        out->at[i] =
+            (struct catalog_member){v->members[i].id, i == v->self || catalog_host_is_member(v, i),
+                                    v->members[i].state != MEMBER_FAULTY};
 }
 
 void catalog_voters_update(struct catalog_host *h)
 {
     struct catalog_hub *hub = h->hub;
-    enum catalog_mode before = hub->mode;
 
     hub->mode = find_mode(h);
     hub->members.count = 0;
     if (hub->mode == MODE_ORDERED)
         fill_members(h->w, &hub->members);
     catalog_paxos_set_members(hub->paxos, &hub->members);
-    if (hub->mode == MODE_UNORDERED && before != MODE_UNORDERED &&
-        catalog_changes_read_unordered(h, 0) != 0)
-        log_error("cannot note the users of this node's files: out of memory; reload");
 }
 
 /* The contact. */
@@ -134,14 +127,14 @@ static bool is_founding(const struct catalog_host *h)
            h->hub->ballot_at_start != vote->accepted.tiebreak;
 }
 
-/* With round 0, the links tell. Before the order there are no voters, and the nodes that answer must do. */
+/* With round 0, the links tell. */
 static bool reaches_majority(const struct catalog_host *h, uint64_t round)
 {
     const struct catalog_order *order = catalog_order_of(h->catalog);
     uint32_t reached = 0;
 
     if (h->hub->mode != MODE_ORDERED || is_founding(h))
-        return h->hub->mode == MODE_UNORDERED || is_founding(h);
+        return is_founding(h);
     for (uint32_t i = 0; i < order->voter_count; i++)
         reached += has_reached(h, ring_find_anywhere(&h->w->view, &order->voters[i].node), round);
     return 2 * reached > order->voter_count && catalog_order_revision(order->stamp) != 0;
@@ -201,8 +194,6 @@ static uint64_t follow_contact(struct catalog_host *h, uint64_t now_ms)
         return now_ms;
     return hub->contact == CONTACT_UNCONFIRMED && catalog_order_has_begun(h->catalog)
                ? now_ms + CONTACT_RETRY_MS
-           : hub->contact == CONTACT_UNCONFIRMED && hub->mode == MODE_UNORDERED
-               ? hub->contact_retry_ms
                : now_ms + CONFIRMED_SAVE_MS;
 }
 

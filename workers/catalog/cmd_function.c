@@ -1,11 +1,10 @@
-/* FUNCTION, in the client's worker. It needs no database. Before PROTOCOL_CATALOG there are no libraries. */
+/* FUNCTION, in the client's worker. It needs no database. */
 #include "workers/catalog/scripts_impl.h"
 
 #include "base/err.h"
 #include "base/glob.h"
 #include "base/rand.h"
 #include "core/linearizable/data/rdb_string.h"
-#include "core/protocol.h"
 #include "workers/catalog/functions_install.h"
 #include "workers/client/conn_impl.h"
 #include "workers/database/database.h"
@@ -57,15 +56,12 @@ static enum call_result start_load(struct call *call, enum script_check_kind kin
                                    struct slice input, enum functions_policy policy)
 {
     struct script_checker *checker = call->engine->scripts.checker;
-    char text[CALL_ERROR_SIZE];
 
     if (catalog_wait_prepare_change(call) == CALL_AGAIN)
         return CALL_AGAIN;
-    if (!engine_has_catalog(call->engine))
-        return call_refuse(call, database_needs_upgrade(call, PROTOCOL_CATALOG, text)
-                                     ? text
-                                     : "CLUSTERDOWN this node has not reached its cluster yet: run "
-                                       "clockwise health");
+    if (!engine_has_ring(call->engine))
+        return call_refuse(
+            call, "CLUSTERDOWN this node has not reached its cluster yet: run clockwise health");
     if (!script_check_has_room(checker)) {
         conn_stall(call->conn, CONN_BUSY);
         return CALL_AGAIN;
@@ -164,7 +160,7 @@ enum call_result cmd_function_delete(struct call *call)
 {
     if (catalog_wait_prepare_request(call) == CALL_AGAIN)
         return CALL_AGAIN;
-    if (!engine_has_catalog(call->engine))
+    if (!engine_has_ring(call->engine))
         return call_error(call, "ERR Library not found");
     return remove_libraries(call, FUNCTIONS_DELETE, call->argv[2]);
 }
@@ -177,11 +173,6 @@ enum call_result cmd_function_flush(struct call *call)
         return call_error(call, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
     if (catalog_wait_prepare_request(call) == CALL_AGAIN)
         return CALL_AGAIN;
-    /* A cluster with an old member has no libraries. */
-    if (engine_has_ring(call->engine) && call->engine->scripts.home == SCRIPTS_IN_ROWS) {
-        resp_ok(call_out(call));
-        return CALL_DONE;
-    }
     return remove_libraries(call, FUNCTIONS_FLUSH, slice_str(""));
 }
 
@@ -191,7 +182,7 @@ static const struct catalog_register *next_library(const struct engine *e, uint6
 {
     const struct catalog_register *r;
 
-    if (!engine_has_catalog(e))
+    if (!engine_has_ring(e))
         return NULL;
     do
         r = catalog_register_next(e->scripts.catalog, CATALOG_LIBRARY, position);

@@ -1,11 +1,9 @@
-/* EVAL, EVALSHA, FCALL, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH in the client's worker. Until all members speak
- * PROTOCOL_CATALOG, the leader of the selected database does all their work. */
+/* EVAL, EVALSHA, FCALL, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH in the client's worker. */
 #include "workers/catalog/scripts_impl.h"
 
 #include "base/err.h"
 #include "base/number.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/protocol.h"
 #include "workers/client/conn_impl.h"
 #include "workers/database/database.h"
 #include "workers/database/database_update.h"
@@ -22,7 +20,7 @@ enum call_result scripts_catch_up(struct call *call)
 {
     const struct engine_scripts *scripts = &call->engine->scripts;
 
-    if (scripts->home == SCRIPTS_IN_ROWS || (scripts->caught_up && !scripts_names_unknown(call)))
+    if (!engine_has_ring(call->engine) || (scripts->caught_up && !scripts_names_unknown(call)))
         return CALL_DONE;
     return catalog_wait_sync(call);
 }
@@ -101,8 +99,7 @@ static enum call_result cache_script(struct call *call)
     struct conn_scripts *state = &call->conn->scripts;
     struct slice text = call->argv[1];
 
-    if (!engine_has_catalog(e) || !scripts_is_cacheable(call) ||
-        scripts_find_text(call, text) != NULL)
+    if (!engine_has_ring(e) || !scripts_is_cacheable(call) || scripts_find_text(call, text) != NULL)
         return CALL_DONE;
     if (check_script(call, text, false) == CALL_AGAIN)
         return CALL_AGAIN;
@@ -172,10 +169,7 @@ static enum call_result load_script(struct call *call, struct slice text)
         return CALL_AGAIN;
     if (state->check == SCRIPT_INVALID)
         return CALL_DONE;
-    int rc =
-        e->protocol >= PROTOCOL_SCRIPT_LOADERS
-            ? catalog_load(e->scripts.catalog, &state->name, text, scripts_loader(call), e->wall_ms)
-            : catalog_add(e->scripts.catalog, &state->name, text, CATALOG_LOADED, e->wall_ms);
+    int rc = catalog_load(e->scripts.catalog, &state->name, text, scripts_loader(call), e->wall_ms);
     char hex[2 * CATALOG_NAME_BYTES + 1];
 
     number_format_hex(slice_of(state->name.b, sizeof state->name.b), hex);
@@ -188,7 +182,7 @@ enum call_result cmd_script_load(struct call *call)
     if (scripts_catch_up(call) == CALL_AGAIN)
         return CALL_AGAIN;
     /* A check that has begun may have replied already. */
-    bool here = engine_has_catalog(call->engine) || call->conn->scripts.check != SCRIPT_UNCHECKED;
+    bool here = engine_has_ring(call->engine) || call->conn->scripts.check != SCRIPT_UNCHECKED;
 
     return end_command(call, here ? load_script(call, call->argv[2]) : run_at_leader(call));
 }
@@ -197,7 +191,7 @@ enum call_result cmd_script_exists(struct call *call)
 {
     if (scripts_catch_up(call) == CALL_AGAIN)
         return CALL_AGAIN;
-    if (!engine_has_catalog(call->engine) ||
+    if (!engine_has_ring(call->engine) ||
         (scripts_may_be_in_rows(call) && scripts_names_unknown(call)))
         return run_at_leader(call);
     struct resp_out *out = call_out(call);
@@ -214,7 +208,7 @@ enum call_result cmd_script_flush(struct call *call)
 
     if (catalog_wait_prepare_change(call) == CALL_AGAIN)
         return CALL_AGAIN;
-    if (!engine_has_catalog(e))
+    if (!engine_has_ring(e))
         return database_is_linearizable(call->conn) ? run_at_leader(call) : cmd_ok(call);
     if (!scripts_flush_is_valid(call))
         return call_error(call, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");

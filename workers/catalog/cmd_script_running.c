@@ -164,10 +164,9 @@ enum call_result cmd_script_kill(struct call *call)
                                    : call_error(call, NOT_BUSY);
 }
 
-/* An older member would stop a script. */
 enum call_result cmd_function_kill(struct call *call)
 {
-    return engine_has_catalog(call->engine) ? cmd_script_kill(call) : call_error(call, NOT_BUSY);
+    return cmd_script_kill(call);
 }
 
 /* The command lacks its keys and arguments, which may belong to another user. */
@@ -221,8 +220,7 @@ enum call_result cmd_function_stats(struct call *call)
         return send_to_databases(call, finish_stats);
     if (scripts_catch_up(call) == CALL_AGAIN)
         return CALL_AGAIN;
-    if (engine_has_catalog(call->engine) &&
-        catalog_register_usage(c, CATALOG_LIBRARY).registers > 0 && can_reach_scripts(call))
+    if (catalog_register_usage(c, CATALOG_LIBRARY).registers > 0 && can_reach_scripts(call))
         return send_to_databases(call, finish_stats);
     reply_stats(c, slice_str(""), call_out(call));
     return CALL_DONE;

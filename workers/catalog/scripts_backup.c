@@ -3,21 +3,8 @@
 #include "workers/catalog/scripts_impl.h"
 
 #include "core/catalog/catalog_library.h"
-#include "core/protocol.h"
-#include "workers/database/database.h"
 
 #define PAGE_BYTES ((size_t)1 << 20)
-
-/* Returns false after an error reply. */
-static bool has_catalog(struct call *call)
-{
-    char text[CALL_ERROR_SIZE];
-
-    if (!database_needs_upgrade(call, PROTOCOL_CATALOG, text))
-        return true;
-    call_error(call, text);
-    return false;
-}
 
 static void reply_page(const struct catalog *catalog, uint64_t position, struct resp_out *out)
 {
@@ -40,8 +27,6 @@ enum call_result scripts_backup(struct call *call)
 {
     int64_t cursor;
 
-    if (!has_catalog(call))
-        return CALL_DONE;
     if (!call_int64(call, 2, &cursor) || cursor < 0)
         return call_not_integer(call);
     if (cursor == 0 && catalog_wait_sync(call) == CALL_AGAIN)
@@ -56,8 +41,6 @@ enum call_result scripts_restore(struct call *call)
 
     if (call->argc == 4 && call_is(call, 2, "library"))
         return scripts_restore_library(call, call->argv[3]);
-    if (!has_catalog(call))
-        return CALL_DONE;
     if (call->argc == 3 && call_is(call, 2, "sync"))
         return catalog_wait_confirm(call);
     bool loaded = call_is(call, 2, "loaded"), row = call_is(call, 2, "row");

@@ -1,8 +1,6 @@
 /* The users of this worker, and what its start and its reloads do with the node's files. Runs in a worker. */
-#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "base/number.h"
 #include "workers/acl/acl_edit.h"
 #include "workers/acl/acl_store.h"
 #include "workers/catalog/catalog_host.h"
@@ -11,10 +9,6 @@
 
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/stat.h>
-
-/* File times are coarse, and the nodes' clocks differ. In doubt, an edit counts as the later change. */
-#define EDIT_MARGIN_MS 1000
 
 /* The cluster must learn that the new file is no edit. */
 static void saved(void *arg, uint64_t token, int rc, struct slice users)
@@ -31,36 +25,6 @@ static void saved(void *arg, uint64_t token, int rc, struct slice users)
     buf_free(&request);
 }
 
-/* Unlike mtime, ctime also shows when an old file was put back. 0 if the age is unknown. */
-static uint64_t file_age_ms(const char *path)
-{
-    struct stat st[2];
-    uint64_t now_ms = clock_machine_ms(), changed_ms = 0;
-
-    if (path[0] == 0)
-        return UINT64_MAX;
-    if (stat(path, &st[0]) != 0 || lstat(path, &st[1]) != 0)
-        return 0;
-    for (size_t i = 0; i < 2; i++)
-        changed_ms = max_u64(changed_ms, (uint64_t)st[i].st_ctim.tv_sec * 1000 +
-                                             (uint64_t)st[i].st_ctim.tv_nsec / 1000000);
-    return now_ms - min_u64(now_ms, changed_ms + EDIT_MARGIN_MS);
-}
-
-/* Only for a cluster with a member that is older than PROTOCOL_ORDERED_CATALOG. */
-static uint64_t files_age_ms(const struct worker *w)
-{
-    static struct node_view view;
-    const char *password_file = w->conf.security.requirepass_file;
-
-    /* systemd copies a credential at each start. */
-    if (node_seg_read(&w->node, &view) != 0 || view.config_file[0] == 0 ||
-        (password_file[0] != 0 && password_file[0] != '/'))
-        return 0;
-    return min_u64(file_age_ms(view.config_file),
-                   min_u64(file_age_ms(password_file), file_age_ms(w->conf.security.aclfile)));
-}
-
 /* In worker 0. An aclfile with an error also holds back an edit of requirepass. */
 static int read_files(struct worker *w, bool at_start, char why[ACL_WHY])
 {
@@ -70,9 +34,8 @@ static int read_files(struct worker *w, bool at_start, char why[ACL_WHY])
     int rc = acl_catalog_encode_requirepass(w->conf.security.requirepass, &requirepass);
 
     if (rc == 0 && (invalid == 0 || at_start))
-        rc = catalog_host_read_files(
-            w, buf_slice(&requirepass), invalid == 0 ? &valid_users : NULL,
-            at_start && !catalog_order_has_begun(w->engine.scripts.catalog) ? files_age_ms(w) : 0);
+        rc =
+            catalog_host_read_files(w, buf_slice(&requirepass), invalid == 0 ? &valid_users : NULL);
     if (rc != 0)
         snprintf(why, ACL_WHY, "the old users and passwords stay in force: %s", err_text(rc));
     buf_free(&requirepass);

@@ -70,13 +70,13 @@ enum call_result catalog_wait_first_sync(struct call *call)
 {
     const struct engine_scripts *scripts = &call->engine->scripts;
 
-    return scripts->home == SCRIPTS_IN_ROWS || scripts->caught_up ? CALL_DONE
-                                                                  : catalog_wait_sync(call);
+    return !engine_has_ring(call->engine) || scripts->caught_up ? CALL_DONE
+                                                                : catalog_wait_sync(call);
 }
 
 enum call_result catalog_wait_prepare_change(struct call *call)
 {
-    if (call->engine->scripts.home == SCRIPTS_IN_ROWS)
+    if (!engine_has_ring(call->engine))
         return CALL_DONE;
     /* The sync puts the change's timestamp above those of all reachable nodes, whatever their clocks say. */
     if (catalog_wait_sync(call) == CALL_AGAIN)
@@ -119,10 +119,6 @@ enum call_result catalog_wait_confirm_with(struct call *call, struct slice text)
 
 enum call_result catalog_wait_prepare_request(struct call *call)
 {
-    const struct catalog *catalog = call->engine->scripts.catalog;
-
-    if (catalog == NULL || !catalog_order_has_begun(catalog))
-        return catalog_wait_prepare_change(call);
     return call->conn->in_flight > 0 ? catalog_wait_for_steps(call) : CALL_DONE;
 }
 

@@ -31,7 +31,7 @@ enum catalog_subject {
     SUBJECT_LIBRARIES = 'l' /* workers/catalog/functions_install.h */
 };
 
-/* Before catalog_wait_change(). Once changes have an order, it only waits for the connection's earlier commands. */
+/* Before catalog_wait_change(). It only waits for the connection's earlier commands. */
 enum call_result catalog_wait_prepare_request(struct call *call);
 
 /* Send a request, and free it. `rc` is the result of encoding it. The reply is the change's count or error, or else `text`, or OK

@@ -3,7 +3,6 @@
 
 #include "base/clock.h"
 #include "base/number.h"
-#include "core/protocol.h"
 #include "workers/client/call.h"
 
 /* A sample stands for at most this share of its command's calls so far, and for at most so many. */
@@ -24,8 +23,7 @@ static int32_t calls_until_sample(const struct call *call, uint64_t calls)
 {
     int64_t slow_us = call->clients->activity.slow_us;
 
-    if (!may_be_sampled(call->command) || (slow_us >= 0 && slow_us < SAMPLING_FROM_US) ||
-        call->engine->protocol < PROTOCOL_EXECUTION_TIME)
+    if (!may_be_sampled(call->command) || (slow_us >= 0 && slow_us < SAMPLING_FROM_US))
         return 0;
     return (int32_t)min_u64(calls / SAMPLE_SHARE, UNTIMED_MOST);
 }
@@ -94,22 +92,17 @@ void command_clock_finish(struct pending *p, struct resp_out *out)
         p->executed_ns += ns;
 }
 
-/* A key scan of the available database runs in slices on all workers, and an older leader reports no time. Their latency keeps them
- * in the slow log. */
-static bool has_only_latency(const struct clients *c, const struct pending *p)
+/* A key scan of the available database runs in slices on all workers. Its latency keeps it in the slow log. */
+static bool has_only_latency(const struct pending *p)
 {
-    const struct command *command = command_at(p->command);
-
-    if (p->finish != NULL)
-        return command->flags & CMD_KEYSPACE;
-    return c->engine->protocol < PROTOCOL_EXECUTION_TIME && command->flags & COMMAND_USES_DATA;
+    return p->finish != NULL && command_at(p->command)->flags & CMD_KEYSPACE;
 }
 
 uint64_t command_clock_stop(struct clients *c, const struct pending *p)
 {
     uint64_t ns = is_in_handler(c, p) ? time_with_handler(p) : p->executed_ns;
 
-    if (has_only_latency(c, p))
+    if (has_only_latency(p))
         ns = max_u64(ns, (c->engine->now_us - p->started_us) * 1000);
     /* Long calls are all measured, so they must not stand for others. */
     if (p->run.is_sample && ns < DATA_TIMING_LONG_NS)

@@ -120,13 +120,8 @@ enum {
     ENGINE_COMPACT_FIELDS
 };
 
-/* The stored scripts. All zero: each database keeps its own. */
+/* The stored scripts, functions and users. */
 struct engine_scripts {
-    enum {
-        SCRIPTS_IN_ROWS,   /* a member is older than PROTOCOL_CATALOG */
-        SCRIPTS_UNDECIDED, /* a member's version is not known yet */
-        SCRIPTS_IN_CATALOG
-    } home;
     bool caught_up;   /* this worker has synced with the cluster since its start */
     bool unconfirmed; /* this node may have missed changes to the users */
     struct catalog *catalog;
@@ -359,15 +354,6 @@ static inline uint32_t engine_shards(const struct engine *e, uint32_t database)
 static inline uint8_t engine_shard_bits(const struct engine *e, uint32_t database)
 {
     return e->view != NULL ? e->view->shards[database].bits : 0;
-}
-
-/* A node has another one's files or an order only if all members once spoke PROTOCOL_CATALOG. */
-static inline bool engine_has_catalog(const struct engine *e)
-{
-    return e->scripts.home == SCRIPTS_IN_CATALOG ||
-           (e->scripts.home == SCRIPTS_UNDECIDED &&
-            (catalog_order_has_begun(e->scripts.catalog) ||
-             catalog_register_usage(e->scripts.catalog, CATALOG_FILE_USERS).registers > 1));
 }
 
 /* The cluster's databases. There is always at least database 0. */

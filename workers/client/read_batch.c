@@ -3,7 +3,6 @@
 
 #include "base/check.h"
 #include "base/varint.h"
-#include "core/protocol.h"
 #include "ipc/resp_split.h"
 #include "workers/client/call.h"
 #include "workers/client/read_share.h"
@@ -63,7 +62,7 @@ static bool leaders_take_batches(const struct conn *conn)
 
     return !conn->session.readonly && !conn_tracks(conn) &&
            !e->view->shards[conn->database].ordered && !group_is_distant(e->view, conn->database) &&
-           !pubsub_wants(e->pubsub, 'm') && ring_protocol(e->view) >= PROTOCOL_BOUNDED_READS;
+           !pubsub_wants(e->pubsub, 'm');
 }
 
 static bool may_begin(const struct conn *conn)

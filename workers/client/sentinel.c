@@ -122,12 +122,6 @@ static bool names_event(struct slice pattern)
     return false;
 }
 
-static bool has_sentinel_clients(const struct engine *e)
-{
-    return pubsub_is_sentinel_used(e->pubsub) ||
-           (e->view != NULL && ring_protocol(e->view) < PROTOCOL_SENTINEL_USE);
-}
-
 /* Lettuce opens a connection only for PSUBSCRIBE *, and old versions do not send their name. */
 static bool may_be_lettuce(const struct conn *conn, struct slice pattern)
 {
@@ -151,7 +145,7 @@ static bool is_receiver(struct pubsub_subscriber *s, const struct pubsub_message
 
     /* Lettuce asks for the master on another connection, and perhaps at another node. */
     return wants_events(conn, message->kind, message->pattern,
-                        has_sentinel_clients(conn->clients->engine));
+                        pubsub_is_sentinel_used(conn->clients->engine->pubsub));
 }
 
 static void publish(struct clients *c, enum event event, const char *text)

@@ -6,7 +6,7 @@
 
 /* tracking_leaders.c */
 
-/* Does every member speak PROTOCOL_TRACKING? */
+/* Are there leaders that could report? */
 bool tracking_leaders_report(const struct engine *e);
 
 /* Tell the leaders what to report, after a change of the counts in struct tracking. */

@@ -2,16 +2,13 @@
  * with a tracking client subscribes to every linearizable database. Runs in workers. */
 #include "workers/client/tracking_impl.h"
 
-#include "core/protocol.h"
-
 /* CLIENT TRACKING ON waits this long for the leaders. A database that is busy or down must not stop the others' clients. */
 #define CONFIRM_US 1000000
 #define POLL_US    1000
 
 bool tracking_leaders_report(const struct engine *e)
 {
-    return e->track != NULL && e->view != NULL && e->view->epoch != 0 &&
-           ring_protocol(e->view) >= PROTOCOL_TRACKING;
+    return e->track != NULL && e->view != NULL && e->view->epoch != 0;
 }
 
 /* A leader's filter has only the names that were read in its own database. Every mode reports flushes. */

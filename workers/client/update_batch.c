@@ -5,7 +5,6 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_timing.h"
-#include "core/protocol.h"
 #include "workers/client/call.h"
 #include "workers/client/key_order_impl.h"
 
@@ -111,7 +110,7 @@ int update_batch_send(struct clients *c, struct key_use *use)
     uint64_t token = FIRST_TOKEN + (uint64_t)(use - c->order.use);
 
     ASSERT(use->in_turn && key_wait_is_update(use->first) && !use->first->in_batch);
-    if (use->running > 0 || e->protocol < PROTOCOL_UPDATE_BATCHES)
+    if (use->running > 0)
         return -ERR_NOTFOUND;
     uint32_t length = batch_length(use->first);
 

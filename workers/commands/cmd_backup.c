@@ -6,7 +6,6 @@
 #include "core/available/pages/page.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_place.h"
-#include "core/protocol.h"
 #include "workers/catalog/scripts.h"
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"
@@ -23,11 +22,6 @@ static bool cluster_is_ready(struct call *call)
         call_error(call, "CLUSTERDOWN this node has not joined a cluster yet");
     else if (ring_protocol(v) == 0)
         call_error(call, "CLUSTERDOWN this node does not know the version of every member yet");
-    else if (ring_protocol(v) < PROTOCOL_BACKUP)
-        call_errorf(call,
-                    "ERR backup and restore need protocol %d on every member: finish the upgrade, "
-                    "and remove protocol_max",
-                    PROTOCOL_BACKUP);
     else
         return true;
     return false;
@@ -100,7 +94,7 @@ static enum call_result send_to_leader(struct call *call, uint32_t flags)
                          rc != 0 ? rc : data_request_add_command(request, argc, argv));
 }
 
-/* A page of a backup has two arguments, or four for a shard, and the first is a number. All else needs a later protocol. */
+/* A page of a backup has two arguments, or four for a shard, and the first is a number. */
 static enum call_result back_up_database(struct call *call)
 {
     uint32_t first = first_for_leader(call);
@@ -109,15 +103,6 @@ static enum call_result back_up_database(struct call *call)
         return send_to_leader(call, 0);
     if (call->argc < first + 3)
         return call_syntax_error(call);
-    if (ring_protocol(call->engine->view) < PROTOCOL_LOG_ARCHIVING)
-        return call_errorf(call,
-                           "ERR incremental backups need protocol %d on every member: finish the "
-                           "upgrade, and remove protocol_max",
-                           PROTOCOL_LOG_ARCHIVING);
-    if (call_is(call, call->argc - 2, "keep") &&
-        ring_protocol(call->engine->view) < PROTOCOL_RESUMED_BACKUPS)
-        return call_errorf(call, "ERR KEEP needs protocol %d on every member",
-                           PROTOCOL_RESUMED_BACKUPS);
     return send_to_leader(call, call_is(call, first, "save") ? GROUP_WRITE | GROUP_FREES : 0);
 }
 
@@ -153,7 +138,7 @@ static enum call_result reply_info(struct call *call)
     resp_array(out, groups.databases);
     for (uint32_t database = 0; database < groups.databases; database++)
         resp_integer(out, engine_shards(e, database));
-    resp_integer(out, engine_has_catalog(e));
+    resp_integer(out, engine_has_ring(e));
     resp_array(out, datacenter_count(e->view));
     for (uint8_t dc = 0; dc < datacenter_count(e->view); dc++)
         resp_text(out, e->view->datacenters[dc].name);
@@ -305,12 +290,9 @@ static enum call_result request_page(struct call *call, enum backup_request requ
     struct engine_scan scan = {.objects = true, .type = (uint8_t)request};
     struct dc dc;
     uint32_t member, words = request == BACKUP_PAGE ? 4 : 5;
-    uint8_t protocol = request == BACKUP_TREE ? PROTOCOL_SMALL_PAGES : PROTOCOL_CHANGE_REPORTS;
 
     if (call->argc != words && call->argc != words + 1)
         return call_syntax_error(call);
-    if (request != BACKUP_PAGE && ring_protocol(e->view) < protocol)
-        return call_errorf(call, "ERR this subcommand needs protocol %d on every member", protocol);
     if (request != BACKUP_PAGE)
         scan.pattern = call->argv[4];
     if (call->argv[3].len != POSITION_BYTES || !argument_is_valid(request, scan.pattern))
@@ -430,10 +412,6 @@ static enum call_result update_collection(struct call *call)
 /* The key's coordinator parses INSERT (core/available/update/update.c). */
 static enum call_result insert_members(struct call *call)
 {
-    if (call->engine->protocol < PROTOCOL_PAGED_COLLECTIONS)
-        return call_errorf(
-            call, "ERR large collections need protocol %d on every member: finish the upgrade",
-            PROTOCOL_PAGED_COLLECTIONS);
     bool is_set = call->argc > 3 && call_is(call, 3, "set");
 
     return write_as(call, 1, command_find(slice_str(is_set ? "sadd" : "hset")));

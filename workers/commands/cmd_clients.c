@@ -350,10 +350,9 @@ enum call_result cmd_client_pause(struct call *call)
         words[1] = call->argv[3];
     if (!covers_cluster(call))
         return spread_begin(call, SPREAD_client_pause, words, 2, 0, 0, spread_finish_ok);
-    if (!call->conn->awaits_pause && call->engine->protocol < PROTOCOL_CLUSTER_PAUSE)
-        return call_error(call, "ERR CLIENT PAUSE cannot cover the cluster, because a member runs "
-                                "an older release or has not been heard from: finish the upgrade, "
-                                "or set client_pause = node and pause each node");
+    if (!call->conn->awaits_pause && call->engine->protocol == 0)
+        return call_error(call, "ERR CLIENT PAUSE cannot cover the cluster, because a member has "
+                                "not been heard from: set client_pause = node and pause each node");
     return pause_cluster(call, &(struct engine_pause){.all = slice_is_word(words[1], "all"),
                                                       .duration_ms = (uint64_t)ms});
 }

@@ -418,8 +418,7 @@ static bool add_database_pair(struct call *call, struct request *r, enum data_co
                               const struct slice *pair)
 {
     struct ring_groups groups = engine_groups(call->engine);
-    bool logs =
-        database_has_settings(call->engine) && (groups.databases > 1 || groups.db0_linearizable);
+    bool logs = engine_has_ring(call->engine) && (groups.databases > 1 || groups.db0_linearizable);
     struct data_config config = {0};
     const char *why = data_config_parse(&config, key, pair[1]);
     char text[CALL_ERROR_SIZE];
@@ -444,7 +443,7 @@ static bool add_database_pair(struct call *call, struct request *r, enum data_co
     if (database_is_linearizable(call->conn))
         snprintf(
             text, sizeof text,
-            "a database can %s once every member speaks protocol 6: run clockwise cluster status",
+            "a database can %s once this node has joined a cluster: run clockwise cluster status",
             what);
     else
         snprintf(text, sizeof text,

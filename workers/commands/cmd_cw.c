@@ -84,9 +84,7 @@ static void answer_object(struct pending *p, uint32_t part, const struct coord_r
                           struct resp_out *out)
 {
     (void)part;
-    if (answer->status == -ERR_VERSION)
-        call_fail(p, out, "ERR AFTER needs a newer release on every node: finish the upgrade");
-    else if (answer->status != 0)
+    if (answer->status != 0)
         call_status(p, answer, out);
     else
         write_object(p, answer, out);

@@ -5,7 +5,6 @@
 #include "base/varint.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/protocol.h"
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"
 #include "workers/database/relaxed.h"
@@ -25,8 +24,7 @@ static uint32_t condition_of(const struct call *call)
         bool compares =
             call_is(call, i, zadd ? "gt" : "ifeq") || call_is(call, i, zadd ? "lt" : "ifne");
 
-        if (call_is(call, i, "nx") || call_is(call, i, "xx") ||
-            (compares && (!zadd || call->engine->protocol < PROTOCOL_PAGED_COLLECTIONS)))
+        if (call_is(call, i, "nx") || call_is(call, i, "xx") || (compares && !zadd))
             return i;
         if (zadd && !compares && !call_is(call, i, "ch") && !call_is(call, i, "incr"))
             break;
@@ -38,10 +36,7 @@ const char *cmd_mergeable_unavailable(const struct engine *e, struct slice key)
 {
     int rc = e->check_mergeable != NULL ? e->check_mergeable(e->arg, key) : 0;
 
-    return rc == 0              ? NULL
-           : rc == -ERR_VERSION ? "database 0 has mergeable types only when all members speak "
-                                  "protocol 3"
-                                : "mergeable_types is off for this key";
+    return rc == 0 ? NULL : "mergeable_types is off for this key";
 }
 
 const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_SIZE])
@@ -53,13 +48,10 @@ const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_
     const char *advice = option != 0 ? relaxed_advice(call->engine, &call->argv[1]) : NULL;
 
     if (advice != NULL) {
-        bool merges = call_is(call, option, "gt") || call_is(call, option, "lt");
-
-        snprintf(text, CALL_ERROR_SIZE, "ERR %s with %.*s is not supported: %s; %s%s",
+        snprintf(text, CALL_ERROR_SIZE,
+                 "ERR %s with %.*s is not supported: database 0 is not linearizable; %s%s",
                  command_title(c, title), (int)call->argv[option].len, call->argv[option].data,
-                 merges ? "database 0 merges it only when all members speak protocol 8"
-                        : "database 0 is not linearizable",
-                 database_advice(call->engine), merges ? "" : advice);
+                 database_advice(call->engine), advice);
         return text;
     }
     for (uint32_t i = 0; why == NULL && (i = command_next_key(c, call->argc, call->argv, i)) != 0;)

@@ -94,11 +94,6 @@ static uint8_t type_named(struct slice name)
     return MERGEABLE_NONE;
 }
 
-static bool has_mergeable_types(const struct engine *e)
-{
-    return e->check_mergeable == NULL || e->check_mergeable(e->arg, slice_str("")) != -ERR_VERSION;
-}
-
 /* Replies the error and returns false. *nothing: no key can be of the type asked for. */
 static bool scan_options(struct call *call, struct key_walk_setup *setup, bool *nothing)
 {
@@ -114,9 +109,7 @@ static bool scan_options(struct call *call, struct key_walk_setup *setup, bool *
         setup->pattern = *options.pattern;
     if (options.type != NULL) {
         setup->type = type_named(*options.type);
-        /* A member of protocol 2 ignores the type, and has only strings. */
-        *nothing = setup->type == MERGEABLE_NONE ||
-                   (setup->type != MERGEABLE_STRING && !has_mergeable_types(call->engine));
+        *nothing = setup->type == MERGEABLE_NONE;
     }
     return true;
 }

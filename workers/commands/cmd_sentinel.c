@@ -2,7 +2,6 @@
  * their order is that of Redis Sentinel. Runs in workers. */
 #include "base/err.h"
 #include "base/glob.h"
-#include "core/protocol.h"
 #include "core/ring/endpoint.h"
 #include "workers/client/health_check.h"
 #include "workers/commands/cluster_map.h"
@@ -43,8 +42,7 @@ static uint16_t sentinel_port_of(const struct call *call, uint16_t member)
 {
     const struct member *m = &call->engine->view->members[member];
 
-    if (member == call->engine->view->self || m->state == MEMBER_LEFT ||
-        m->protocol < PROTOCOL_SENTINEL)
+    if (member == call->engine->view->self || m->state == MEMBER_LEFT || m->protocol == 0)
         return 0;
     return call->conn->port == CLIENTS_SENTINEL ? endpoint_sentinel_port(m)
                                                 : endpoint_front_port(m);

@@ -1,5 +1,4 @@
 /* CW.SHARD: the server's side of `clockwise database shard`. Runs in workers. */
-#include "core/protocol.h"
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"
 
@@ -17,7 +16,6 @@ static enum call_result reply_shards(struct call *call)
 
 enum call_result cmd_cw_shard(struct call *call)
 {
-    char text[CALL_ERROR_SIZE];
     enum shard_order order = SHARD_ORDER_UNCHANGED;
     int64_t count;
 
@@ -36,8 +34,6 @@ enum call_result cmd_cw_shard(struct call *call)
     if (!database_is_linearizable(call->conn))
         return call_error(call, "ERR database 0 is not linearizable, and the ring already spreads "
                                 "its keys over all nodes: only a linearizable database has shards");
-    if (database_needs_upgrade(call, PROTOCOL_SHARDS, text))
-        return call_error(call, text);
     if (engine_has_ring(call->engine) && ring_protocol(call->engine->view) == 0)
         return call_error(call,
                           "CLUSTERDOWN this node does not know the version of every member yet");

@@ -6,7 +6,6 @@
  * enough, or its timeout ends. It does so for each shard that the connection may have written. In the available database nobody follows a write after its reply, so the count is the
  * lowest number of acknowledgements that a write of the connection has had. */
 #include "base/check.h"
-#include "core/protocol.h"
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
 #include "workers/commands/cmd.h"
@@ -193,7 +192,6 @@ static enum call_result wait_for_replicas(struct call *call, bool synced)
     struct conn *conn = call->conn;
     struct conn_wait *wait = &conn->wait;
     struct wanted w = {.synced = synced};
-    char text[CALL_ERROR_SIZE];
 
     if (!parse(call, &w))
         return CALL_DONE;
@@ -204,13 +202,8 @@ static enum call_result wait_for_replicas(struct call *call, bool synced)
         conn_stall(conn, CONN_ORDER);
         return CALL_AGAIN;
     }
-    if (wait->phase == WAIT_NONE) {
+    if (wait->phase == WAIT_NONE)
         begin(call, &w);
-        if (wait->databases != 0 && database_needs_upgrade(call, PROTOCOL_COPIES, text)) {
-            *wait = (struct conn_wait){0};
-            return call_error(call, text);
-        }
-    }
     if (wait->phase == WAIT_ASKED) {
         ASSERT(wait->databases != 0);
         if (!is_satisfied(call, &w))

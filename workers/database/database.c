@@ -8,7 +8,6 @@
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/group/group_place.h"
-#include "core/protocol.h"
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
 #include "workers/database/scripts_request.h"
@@ -26,45 +25,12 @@ const char *database_advice(const struct engine *e)
 
 /* Errors. */
 
-/* A member that does not speak this protocol version, or NULL. */
-static const struct member *member_below(const struct ring_view *v, uint8_t needed)
-{
-    uint8_t protocol = ring_protocol(v);
-
-    for (uint16_t i = 0; protocol != 0 && protocol < needed && i < ring_node_count(v); i++) {
-        const struct member *m = &v->members[i];
-        bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
-
-        if (!gone && m->protocol == protocol)
-            return m;
-    }
-    return NULL;
-}
-
-/* A member that keeps the groups from being bootstrapped, or NULL. */
-static const struct member *old_member(const struct ring_view *v)
-{
-    return v->groups.founding == 0 ? member_below(v, PROTOCOL_GROUPS) : NULL;
-}
-
-static bool allows_large(const struct engine *e)
-{
-    return !engine_has_ring(e) || member_below(e->view, PROTOCOL_LARGE) == NULL;
-}
-
-uint32_t database_request_limit(const struct engine *e)
-{
-    return allows_large(e) ? LIMIT_GROUP_LARGE : LIMIT_GROUP_REQUEST;
-}
-
-int database_check(const struct engine *e, uint32_t database, size_t bytes)
+int database_check(const struct engine *e, uint32_t database)
 {
     struct ring_groups groups = engine_groups(e);
 
-    if (!engine_has_ring(e) || old_member(e->view) != NULL)
+    if (!engine_has_ring(e))
         return -ERR_UNAVAILABLE;
-    if (bytes > LIMIT_GROUP_REQUEST && !allows_large(e))
-        return -ERR_LIMIT;
     /* The database was selected before this node joined a cluster with fewer of them. */
     return group_exists(&groups, database) ? 0 : -ERR_NOTFOUND;
 }
@@ -75,49 +41,29 @@ void database_expect_pause(const struct engine *e)
         e->expect_pause(e->arg);
 }
 
-bool database_has_settings(const struct engine *e)
-{
-    return engine_has_ring(e) && ring_protocol(e->view) >= PROTOCOL_CACHES;
-}
-
 uint8_t database_request_protocol(const struct call *call)
 {
-    bool no_touch = call->conn->no_touch && database_has_settings(call->engine);
-
-    return call->conn->out.protocol | (no_touch ? DATA_REQUEST_NO_TOUCH : 0);
+    return call->conn->out.protocol | (call->conn->no_touch ? DATA_REQUEST_NO_TOUCH : 0);
 }
 
 uint8_t database_trailer_options(const struct call *call)
 {
-    const struct engine *e = call->engine;
-
-    if (e->protocol >= PROTOCOL_EXECUTION_TIME)
-        return DATA_REQUEST_COUNTS | DATA_REQUEST_TIMES_LONG |
-               (call->clients->run.started_ns != 0 ? DATA_REQUEST_TIMES_ALL : 0);
-    return e->protocol >= PROTOCOL_REDIS_7_4 ? DATA_REQUEST_COUNTS : 0;
+    return DATA_REQUEST_COUNTS | DATA_REQUEST_TIMES_LONG |
+           (call->clients->run.started_ns != 0 ? DATA_REQUEST_TIMES_ALL : 0);
 }
 
 uint8_t database_counted_protocol(const struct call *call, struct pending *p)
 {
-    uint8_t option = database_trailer_options(call);
-
-    p->counted = option != 0;
-    return database_request_protocol(call) | option;
+    p->counted = true;
+    return database_request_protocol(call) | database_trailer_options(call);
 }
 
 static void unavailable(const struct engine *e, uint32_t database, const char *subject,
                         const char *end, char *text)
 {
-    const struct member *old = engine_has_ring(e) ? old_member(e->view) : NULL;
-
     if (!engine_has_ring(e))
         snprintf(text, CALL_ERROR_SIZE, "CLUSTERDOWN this node has not joined a cluster yet%s",
                  end);
-    else if (old != NULL)
-        snprintf(text, CALL_ERROR_SIZE,
-                 "CLUSTERDOWN database %u is not available until every member speaks protocol %d: "
-                 "upgrade %s or remove its protocol_max%s",
-                 database, PROTOCOL_GROUPS, old->name, end);
     else if (e->view->groups.founding == 0)
         snprintf(text, CALL_ERROR_SIZE,
                  "CLUSTERDOWN database %u is not bootstrapped yet, which needs every member to be "
@@ -168,11 +114,9 @@ static void describe_failure(const struct engine *e, struct group_id group, bool
         snprintf(text, CALL_ERROR_SIZE, "ERR out of memory%s", end);
         break;
     case ERR_LIMIT:
-        snprintf(
-            text, CALL_ERROR_SIZE,
-            "ERR command exceeds maximum allowed size (%u bytes in a linearizable database%s)%s",
-            database_request_limit(e),
-            allows_large(e) ? "" : ", until every member speaks protocol 6", end);
+        snprintf(text, CALL_ERROR_SIZE,
+                 "ERR command exceeds maximum allowed size (%u bytes in a linearizable database)%s",
+                 LIMIT_GROUP_LARGE, end);
         break;
     case ERR_NOTFOUND:
         snprintf(text, CALL_ERROR_SIZE, "ERR DB index is out of range");
@@ -201,20 +145,6 @@ void database_fail(struct pending *p, int status, struct resp_out *out)
     call_fail(p, out, "%s", text);
 }
 
-bool database_needs_upgrade(const struct call *call, uint8_t protocol, char text[CALL_ERROR_SIZE])
-{
-    const struct member *old =
-        engine_has_ring(call->engine) ? member_below(call->engine->view, protocol) : NULL;
-    char name[COMMAND_NAME_SIZE];
-
-    if (old != NULL)
-        snprintf(text, CALL_ERROR_SIZE,
-                 "CLUSTERDOWN %s is not available until every member speaks protocol %d: upgrade "
-                 "%s or remove its protocol_max, and run clockwise cluster upgrade finish",
-                 command_title(call->command, name), protocol, old->name);
-    return old != NULL;
-}
-
 static const char *quorum_option(const struct call *call)
 {
     for (uint32_t i = 3; i + 1 < call->argc; i++) {
@@ -230,34 +160,20 @@ static const char *quorum_option(const struct call *call)
 /* The parser admits longer strings and more arguments here than in the available database. */
 static bool exceeds_size(const struct call *call, char text[CALL_ERROR_SIZE])
 {
-    if (call->argc > LIMIT_ARGS &&
-        (!command_runs_at_leader(call->command) || !allows_large(call->engine))) {
-        snprintf(text, CALL_ERROR_SIZE, "ERR command exceeds maximum allowed size (%u arguments%s)",
-                 LIMIT_ARGS,
-                 allows_large(call->engine) ? "" : ", until every member speaks protocol 6");
+    if (call->argc > LIMIT_ARGS && !command_runs_at_leader(call->command)) {
+        snprintf(text, CALL_ERROR_SIZE, "ERR command exceeds maximum allowed size (%u arguments)",
+                 LIMIT_ARGS);
         return true;
     }
     for (uint32_t i = 0; i < call->argc; i++) {
         if (call->argv[i].len <= LIMIT_VALUE ||
-            (call->command->flags & (CMD_LARGE_VALUES | CMD_SCRIPT) && allows_large(call->engine)))
+            call->command->flags & (CMD_LARGE_VALUES | CMD_SCRIPT))
             continue;
         snprintf(text, CALL_ERROR_SIZE, "ERR string exceeds maximum allowed size (%u bytes)",
                  LIMIT_VALUE);
         return true;
     }
     return false;
-}
-
-/* An older leader would fail the whole request as malformed. It answers an option that it lacks with a syntax error. */
-static bool is_after_redis_7_2(const struct command *c)
-{
-    return c->flags & CMD_DATA && strverscmp(c->since, "7.4.0") >= 0;
-}
-
-/* Redis's commands have the versions of Redis, so this holds only for those with CMD_COORDINATION. */
-static uint8_t coordination_protocol(const struct command *c)
-{
-    return strverscmp(c->since, "0.5.0") >= 0 ? PROTOCOL_LEASE_OF : PROTOCOL_COORDINATION;
 }
 
 const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE])
@@ -274,16 +190,7 @@ const char *database_refusal(const struct call *call, char text[CALL_ERROR_SIZE]
                  option);
         return text;
     }
-    if (c->key_flags & KEY_VIA_FUNCTION && database_needs_upgrade(call, PROTOCOL_CATALOG, text))
-        return text;
-    if (c->flags & CMD_COORDINATION && database_needs_upgrade(call, coordination_protocol(c), text))
-        return text;
-    if (c->flags & CMD_SETTINGS && database_needs_upgrade(call, PROTOCOL_CACHES, text))
-        return text;
-    if (call->engine->protocol < PROTOCOL_REDIS_7_4 && is_after_redis_7_2(c) &&
-        database_needs_upgrade(call, PROTOCOL_REDIS_7_4, text))
-        return text;
-    if (database_flushes_only_cache(call) && !database_has_settings(call->engine))
+    if (database_flushes_only_cache(call) && !engine_has_ring(call->engine))
         return CALL_FLUSH_DISABLED;
     if (command_uses_keys(c) && !command_runs_at_leader(c) && !(c->flags & CMD_ANY_MODE)) {
         char name[COMMAND_NAME_SIZE];
@@ -418,14 +325,9 @@ int database_add_rules(const struct call *call)
 {
     const struct acl_user *user = call->conn->user;
     struct buf *request = &call->clients->request, rules = {0};
-    int rc = 0;
+    int rc =
+        acl_user_unlimited(user) ? 0 : acl_user_describe_in(user, call->conn->database, &rules);
 
-    if (!acl_user_unlimited(user)) {
-        bool selectors = user->selector_count > 0 && engine_has_ring(call->engine) &&
-                         member_below(call->engine->view, PROTOCOL_SELECTORS) == NULL;
-
-        rc = acl_user_describe_in(user, call->conn->database, selectors, &rules);
-    }
     rc = rc != 0 ? rc : buf_append_string(request, buf_slice(&rules));
     buf_free(&rules);
     return rc;
@@ -479,7 +381,7 @@ bool database_take_trailers(struct clients *c, struct pending *p, struct slice *
     return true;
 }
 
-/* For the GETs of a batch, which may be discarded, and for leaders before PROTOCOL_REDIS_7_4. */
+/* For replies without a trailer, such as those to the GETs of a batch, which may be discarded. */
 static void infer_lookups(struct client_stats *stats, const struct command *command, uint32_t argc,
                           struct slice reply)
 {
@@ -606,17 +508,11 @@ static int encode_command(struct call *call, struct pending *p)
     return rc != 0 ? rc : data_request_add_pooled(request, call->argc, call->argv);
 }
 
-/* An older leader can only log XREAD like a write. */
-static uint32_t blocking_flags(const struct engine *e, const struct command *c)
+static uint32_t blocking_flags(const struct command *c)
 {
     uint32_t flags = database_flags(c);
 
-    if (flags == 0)
-        flags = c->flags & CMD_COORDINATION ||
-                        (engine_has_ring(e) && ring_protocol(e->view) >= PROTOCOL_STREAM_WATCHERS)
-                    ? GROUP_WATCHES
-                    : GROUP_WRITE | GROUP_FREES;
-    return flags | GROUP_BLOCKS;
+    return (flags != 0 ? flags : GROUP_WATCHES) | GROUP_BLOCKS;
 }
 
 static enum call_result run_blocking(struct call *call, const struct database_target *target)
@@ -645,8 +541,8 @@ static enum call_result run_blocking(struct call *call, const struct database_ta
     p->read = true;
     rc = rc != 0 ? rc
                  : data_request_add_command(&call->conn->blocking_command, call->argc, call->argv);
-    enum call_result result = database_send(call, p, group_database(target->group),
-                                            blocking_flags(call->engine, call->command), rc);
+    enum call_result result =
+        database_send(call, p, group_database(target->group), blocking_flags(call->command), rc);
 
     if (result == CALL_AGAIN)
         buf_free(&call->conn->blocking_command);
@@ -719,12 +615,9 @@ static bool covers_own_shards(const struct call *call)
 /* Argument i is the number after the option SHARD. */
 static enum call_result run_in_named_shard(struct call *call, uint32_t i)
 {
-    char text[CALL_ERROR_SIZE];
     enum call_result result;
     int64_t shard;
 
-    if (database_needs_upgrade(call, PROTOCOL_SHARDS, text))
-        return call_refuse(call, text);
     if (!call_int64(call, i, &shard) || shard < 0)
         return call_error(call, DATA_SHARD_RANGE);
     if (!database_learn_shards(call, call->conn->database, (uint64_t)shard + 1, &result))

@@ -85,8 +85,8 @@ void database_end_session(struct conn *conn);
 /* Drop what has been encoded in clients->request. */
 void database_clear_request(struct clients *c);
 
-/* 0, or the negated enum err with which a request of this size fails before it is sent. */
-int database_check(const struct engine *e, uint32_t database, size_t bytes);
+/* 0, or the negated enum err with which a request fails before it is sent. */
+int database_check(const struct engine *e, uint32_t database);
 
 /* An `answer` that passes the leader's reply or the failure on to the client. */
 pending_answer_fn database_answer_command;
@@ -137,13 +137,10 @@ bool database_revoke_wait(struct conn *conn, enum blocking_end end);
  * the old rules in its request, so it ends after any change of them. */
 void database_follow_user(struct conn *conn, const struct acl_user *before);
 
-/* Does every member speak PROTOCOL_CACHES? */
-bool database_has_settings(const struct engine *e);
-
 /* The `protocol` of data_request_begin() for the commands of a client. */
 uint8_t database_request_protocol(const struct call *call);
 
-/* The options that ask for a reply's trailers, as far as all members know them. */
+/* The options that ask for a reply's trailers. */
 uint8_t database_trailer_options(const struct call *call);
 
 /* Both together, for a request to a leader. p->answer gets the reply without its trailer. */
@@ -190,9 +187,6 @@ bool database_learn_shards(struct call *call, uint32_t database, uint64_t count,
 /* The steps of FLUSHALL. */
 enum call_result database_flush_all(struct call *call);
 
-/* The most bytes of a command or transaction. It is lower until all members speak PROTOCOL_LARGE. */
-uint32_t database_request_limit(const struct engine *e);
-
 /* Call this before work on a request of many megabytes. */
 void database_expect_pause(const struct engine *e);
 
@@ -200,9 +194,6 @@ void database_expect_pause(const struct engine *e);
 enum call_result database_send_step(const struct call *call, const struct database_target *target,
                                     uint32_t flags, pending_answer_fn *answer, uint32_t argc,
                                     const struct slice *argv);
-
-/* Does a member lack the protocol version that the command needs? Then `text` is the error. */
-bool database_needs_upgrade(const struct call *call, uint8_t protocol, char text[CALL_ERROR_SIZE]);
 
 /* database_gets.c. The outcome comes through read_batch_receive_replies(), perhaps at once. False: none will come, and the
  * connection may have been stalled for another reason. */

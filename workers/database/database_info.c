@@ -52,7 +52,6 @@ static bool take_number(struct slice *rest, uint64_t *number)
     return true;
 }
 
-/* Release 0.2.0 lacks the last field. */
 static bool parse_info(struct slice rest, struct database_info *info)
 {
     bool valid = resp_split_array(&rest, &(uint64_t){0});
@@ -61,8 +60,7 @@ static bool parse_info(struct slice rest, struct database_info *info)
         valid = take_setting(&rest, key, &info->config);
     return valid && take_number(&rest, &info->bytes) && take_number(&rest, &info->evicted) &&
            take_number(&rest, &(uint64_t){0}) && take_number(&rest, &info->keys) &&
-           take_number(&rest, &info->expiring) &&
-           (rest.len == 0 || take_number(&rest, &info->expiring_hashes));
+           take_number(&rest, &info->expiring) && take_number(&rest, &info->expiring_hashes);
 }
 
 static void add_numbers(struct database_info *sum, const struct database_info *shard)
@@ -101,7 +99,7 @@ static enum call_result fetch(struct call *call, const struct question *q, bool 
         if (!conn->steps.running) {
             conn->info = (struct conn_info){.shard_bits = shard_bits};
             conn->steps.status = 0;
-            if (!asks || !database_has_settings(call->engine) ||
+            if (!asks || !engine_has_ring(call->engine) ||
                 engine_groups(call->engine).founding == 0)
                 return CALL_DONE;
         }

@@ -229,7 +229,7 @@ static int submit(struct call *call, const struct pending *p, uint64_t token, ui
     struct group_pipeline *pipeline = database == call->conn->database && !(t->direct && p->step)
                                           ? &call->conn->order
                                           : &unordered;
-    int rc = database_check(e, database, request.len);
+    int rc = database_check(e, database);
 
     if (rc != 0)
         return rc;
@@ -359,7 +359,7 @@ enum call_result database_shard(struct call *call, uint8_t bits, enum shard_orde
     if (p == NULL)
         return CALL_AGAIN;
     uint64_t token = pending_request(&call->clients->pending, p, database);
-    int rc = database_check(e, database, 0);
+    int rc = database_check(e, database);
 
     if (rc == 0 && is_cut_off(e, p->group))
         rc = -ERR_UNAVAILABLE;
@@ -375,7 +375,7 @@ enum call_result database_cut(struct call *call, uint32_t database, uint64_t bac
     if (p == NULL)
         return CALL_AGAIN;
     uint64_t token = pending_request(&call->clients->pending, p, database);
-    int rc = database_check(e, database, 0);
+    int rc = database_check(e, database);
 
     return await_reply(call, p, token, 0, rc != 0 ? rc : e->cut(e->arg, database, backup, token));
 }

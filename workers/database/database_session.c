@@ -4,7 +4,6 @@
 
 #include "base/err.h"
 #include "core/linearizable/follower/group_reader.h"
-#include "core/protocol.h"
 #include "workers/client/call.h"
 #include "workers/client/conn_impl.h"
 
@@ -52,7 +51,7 @@ enum database_server database_choose_server(const struct call *call,
 {
     struct conn *conn = call->conn;
 
-    if (!suits_replica(call, target) || database_check(call->engine, conn->database, 0) != 0 ||
+    if (!suits_replica(call, target) || database_check(call->engine, conn->database) != 0 ||
         reader_of(conn) == NULL)
         return DATABASE_LEADER;
     /* Behind its own write, a read is answered sooner by the leader. */
@@ -80,13 +79,11 @@ enum call_result cmd_readwrite(struct call *call)
 static const char *refusal_of(const struct call *call, char text[CALL_ERROR_SIZE])
 {
     const struct engine *e = call->engine;
-    int rc = database_check(e, call->conn->database, 0);
+    int rc = database_check(e, call->conn->database);
 
     if (!database_is_linearizable(call->conn))
         return "ERR database 0 is not linearizable, and has no session tokens: use the context of "
                "a key with CW.GET key AFTER context";
-    if (database_needs_upgrade(call, PROTOCOL_DATACENTERS, text))
-        return text;
     if (rc == 0 && e->view->groups.founding == 0)
         rc = -ERR_UNAVAILABLE;
     if (rc == 0 && reader_of(call->conn) == NULL)

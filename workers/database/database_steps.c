@@ -13,7 +13,7 @@ void database_answer_step(struct pending *p, uint32_t database, const struct coo
     (void)out;
     if (steps->status != 0 || (answer->status == 0 && slice_equal(reply, slice_str("+OK\r\n"))))
         return;
-    /* A leader may not know yet that all members have been upgraded. A transaction in doubt may hold a lock. */
+    /* A transaction in doubt may hold a lock. */
     bool down = (reply.len > 12 && memcmp(reply.data, "-CLUSTERDOWN", 12) == 0) ||
                 (reply.len > 9 && memcmp(reply.data, "-TRYAGAIN", 9) == 0);
 

@@ -2,7 +2,6 @@
 #include "workers/database/relaxed.h"
 
 #include "core/available/update/update.h"
-#include "core/protocol.h"
 #include "workers/database/database.h"
 #include "workers/script/script_update.h"
 
@@ -12,9 +11,6 @@ const char *relaxed_advice(const struct engine *e, const struct slice *key)
 {
     if (e->is_relaxed == NULL || !e->is_relaxed(e->arg, key))
         return ". Or set relaxed = yes, which is unsafe for locks";
-    /* While the protocol is unknown, coord_put() refuses every update. */
-    if (e->protocol != 0 && e->protocol < PROTOCOL_RELAXED)
-        return ". relaxed = yes takes effect when all members speak protocol 9";
     if (key != NULL && e->check_mergeable(e->arg, *key) != 0)
         return ". relaxed = yes needs mergeable_types = yes";
     return NULL;

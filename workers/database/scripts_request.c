@@ -86,7 +86,7 @@ static const struct catalog_register *find_library(const struct call *call)
     const struct catalog *catalog = call->engine->scripts.catalog;
     struct catalog_function f;
 
-    return catalog != NULL ? catalog_library_find(catalog, call->argv[1], &f) : NULL;
+    return catalog_library_find(catalog, call->argv[1], &f);
 }
 
 bool scripts_names_unknown(const struct call *call)
@@ -172,7 +172,7 @@ uint32_t scripts_loader(const struct call *call)
 
 bool scripts_runs_locally(const struct call *call)
 {
-    return engine_has_catalog(call->engine) &&
+    return engine_has_ring(call->engine) &&
            (is_subcommand(call, "load") || is_subcommand(call, "flush"));
 }
 
@@ -195,7 +195,7 @@ static int foresee_addition(const struct call *call, struct slice text,
 
 int scripts_foresee(const struct call *call, struct scripts_overlay *overlay)
 {
-    if (!engine_has_catalog(call->engine))
+    if (!engine_has_ring(call->engine))
         return 0;
     if (scripts_is_cacheable(call))
         return foresee_addition(call, call->argv[1], overlay);
@@ -217,7 +217,7 @@ static struct slice resolve(const struct call *call, const struct scripts_overla
 {
     if (hex.len != (size_t)2 * CATALOG_NAME_BYTES)
         return slice_str("");
-    if (!engine_has_catalog(call->engine))
+    if (!engine_has_ring(call->engine))
         return hex;
     const struct catalog_script *script = find_in(overlay->added, hex);
 

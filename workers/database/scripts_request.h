@@ -3,7 +3,7 @@
  * In a request to a leader, each SHA-1 of EVALSHA and SCRIPT EXISTS becomes one of these:
  *
  *   a reference of the catalog   the script exists, even if it has not reached the leader yet
- *   40 hex digits                only the rows that the database stored before PROTOCOL_CATALOG can have it
+ *   40 hex digits                only the rows in which releases before 0.3.0 stored scripts can have it
  *   an empty string              it does not exist
  *
  * The name in FCALL becomes an empty string if there is no such function. Otherwise the timestamp of its library and the length

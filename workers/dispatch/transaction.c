@@ -90,9 +90,10 @@ static const char *size_refusal(const struct call *call, int rc, char text[CALL_
     const struct transaction *t = &call->conn->transaction;
     size_t size = buf_len(&t->queue) + buf_len(&t->watches);
     uint64_t total = call->engine->conf.input_total;
-    uint32_t longest = size + REQUEST_HEADER <= LIMIT_GROUP_REQUEST ? LIMIT_GROUP_LARGE
-                       : database_is_linearizable(call->conn) ? database_request_limit(call->engine)
-                                                              : LIMIT_GROUP_REQUEST;
+    uint32_t longest =
+        size + REQUEST_HEADER <= LIMIT_GROUP_REQUEST || database_is_linearizable(call->conn)
+            ? LIMIT_GROUP_LARGE
+            : LIMIT_GROUP_REQUEST;
     uint32_t most = c->limits.max_command < longest ? c->limits.max_command : longest;
 
     if (rc != 0)

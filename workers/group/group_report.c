@@ -6,7 +6,6 @@
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_name.h"
 #include "core/linearizable/group/group_watermark.h"
-#include "core/protocol.h"
 #include "ipc/msg_codec.h"
 #include "shm/group_text.h"
 
@@ -275,20 +274,20 @@ static uint64_t next_read_ms(const struct group_report *r, struct group_id group
     return now_ms(r) + (idle ? IDLE_MS : 1);
 }
 
-/* The reports carry times only with several data centres. Older nodes read them as wall times. */
+/* The reports carry times only with several data centres. */
 static void add_times(const struct group_report *r, struct group_report_row *row,
                       struct group_status *status)
 {
     const struct worker *w = r->worker;
-    uint8_t protocol = w->view.remote_datacenters > 0 ? ring_protocol(&w->view) : 0;
+    bool has_times = w->view.remote_datacenters > 0;
 
-    status->monotonic = protocol >= PROTOCOL_MONOTONIC_LOSS && status->state >= GROUP_FOLLOWER;
+    status->monotonic = has_times && status->state >= GROUP_FOLLOWER;
     if (status->monotonic != row->status.monotonic)
         memset(row->watermarks, 0, sizeof row->watermarks);
-    if (protocol >= PROTOCOL_WATERMARKS)
+    if (has_times)
         group_watermark_sample(row->watermarks, status->monotonic ? now_ms(r) : w->engine.wall_ms,
                                status);
-    if (status->monotonic || protocol < PROTOCOL_WATERMARKS)
+    if (status->monotonic || !has_times)
         status->time_ms = 0;
     if (!status->monotonic)
         status->complete_ms = 0;

@@ -119,7 +119,6 @@ struct inlink {
     uint8_t nonce[LINK_NONCE], their_nonce[LINK_NONCE];
     bool greeted;
     uint64_t report_us; /* of the next progress report; 0: the last read ended with a whole frame */
-    uint8_t protocol;   /* that both speak */
     struct loop_timer timer; /* of the handshake */
     LIST_ENTRY(inlink) in_set;
 };

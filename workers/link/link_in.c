@@ -138,7 +138,6 @@ static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
     if (rc != 0)
         return rc;
     i->known = true;
-    i->protocol = protocol_common(s->conf.protocol, protocol_unpack(h->protocol));
     s->strangers--;
     s->stats.accepts++;
     i->in.max = LIMIT_FRAME;
@@ -154,10 +153,9 @@ static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
 }
 
 /* `back` is the link to the caller, or NULL. */
-static bool is_mute(const struct inlink *i, const struct link *back)
+static bool is_mute(const struct link *back)
 {
-    return (i->protocol >= PROTOCOL_MUTE || i->set->in_force >= PROTOCOL_MUTE) && back != NULL &&
-           back->failed && !back->silent;
+    return back != NULL && back->failed && !back->silent;
 }
 
 static int take(struct inlink *i, const struct msg *m)
@@ -196,7 +194,7 @@ static int take(struct inlink *i, const struct msg *m)
         struct msg pong = {.kind = MSG_PONG,
                            .u.PONG = {.token = m->u.PING.token, .closing = m->u.PING.closing}};
 
-        pong.u.PONG.mute = is_mute(i, l);
+        pong.u.PONG.mute = is_mute(l);
         i->heard |= m->u.PING.heard != 0;
         i->closing = m->u.PING.closing != 0;
         return frame_append_msg(&i->out, &pong);
@@ -329,7 +327,7 @@ static void report_progress(struct inlink *i)
         return;
     if (i->report_us != 0) {
         struct link *back = link_set_find(i->set, i->member, i->worker);
-        const struct msg pong = {.kind = MSG_PONG, .u.PONG.mute = is_mute(i, back)};
+        const struct msg pong = {.kind = MSG_PONG, .u.PONG.mute = is_mute(back)};
 
         if (back != NULL)
             back->saturated_us = now_us;

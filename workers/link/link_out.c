@@ -411,10 +411,6 @@ static int finish_greeting(struct link *l, const struct msg *m)
     l->doubted_us = 0;
     l->waiting_us = buf_len(&l->out.lane[LINK_LANE_MAIN]) > 0 ? l->heard_us : 0;
     l->asked = false;
-    if (l->protocol < PROTOCOL_GROUPS)
-        buf_clear(&l->out.lane[LINK_LANE_GROUP]);
-    if (l->protocol < PROTOCOL_PUBSUB)
-        buf_clear(&l->out.lane[LINK_LANE_PUBSUB]);
     if (l->failed)
         be_back(l);
     if (l->permanent)
@@ -531,10 +527,9 @@ static int append(struct link *l, enum link_lane lane, const struct msg *m)
     return 0;
 }
 
-/* Before the handshake the peer's version is unknown: finish_greeting() drops what it cannot read. */
-static int send_in_own_lane(struct link *l, const struct msg *m, uint8_t since)
+static int send_in_own_lane(struct link *l, const struct msg *m)
 {
-    if (l->state == LINK_UP ? l->protocol < since : l->failed && !l->silent)
+    if (l->state != LINK_UP && l->failed && !l->silent)
         return -ERR_UNAVAILABLE;
     return append(l, link_queue_lane(m), m);
 }
@@ -556,10 +551,8 @@ int link_out_send(struct link *l, const struct msg *m)
 {
     struct link_set *s = l->set;
 
-    if (m->kind == MSG_GROUP)
-        return send_in_own_lane(l, m, PROTOCOL_GROUPS);
-    if (m->kind == MSG_PUBSUB)
-        return send_in_own_lane(l, m, PROTOCOL_PUBSUB);
+    if (m->kind == MSG_GROUP || m->kind == MSG_PUBSUB)
+        return send_in_own_lane(l, m);
     if ((l->failed && !(l->silent && is_answer(m))) || l->protocol < known_since(m) ||
         (l->leaving && m->kind == MSG_PUT))
         return -ERR_UNAVAILABLE;
@@ -758,11 +751,9 @@ static uint64_t idle_at(const struct link *l)
                                                            : l->used_us + idle_ms * 1000ull;
 }
 
-/* An older worker would take the end of the connection for a failure. */
 static uint64_t close_at(const struct link *l)
 {
-    return may_write(l) && !l->failed && l->protocol >= PROTOCOL_IDLE_LINKS ? idle_at(l)
-                                                                            : LOOP_NEVER;
+    return may_write(l) && !l->failed ? idle_at(l) : LOOP_NEVER;
 }
 
 static void begin_closing(struct link *l, uint64_t now_us)

@@ -206,7 +206,7 @@ void link_set_sibling_down(struct link_set *s, uint16_t worker);
  * heard comes still, and everything else goes on. */
 void link_set_leave(struct link_set *s);
 
-/* Have all of them said that they have heard of it, after the last write that they gave? Older nodes never do.
+/* Have all of them said that they have heard of it, after the last write that they gave?
  * Other data centres give it no writes to coordinate, and are not waited for. */
 bool link_set_left(const struct link_set *s);
 

@@ -76,7 +76,7 @@ static void set_known(struct pubsub *ps, struct pubsub_peer *peer, uint64_t vers
 }
 
 /* Probe the workers of which the roster says something else than this worker knows: it has not met them yet,
- * or they have restarted. A node of protocol 3 has no roster, and talks to all workers. */
+ * or they have restarted. */
 static void follow_roster(struct pubsub *ps, const struct pubsub_peer *from, struct slice roster)
 {
     struct pubsub_member *member = &ps->members[from->member];

@@ -401,55 +401,31 @@ static bool take_shebang(struct script_runner *r, struct slice *text, struct res
     return valid;
 }
 
-/* Before PROTOCOL_CATALOG: compile a script, store it in a row, and set run->body. False after an error reply or a failure. */
-static bool load(struct script_runner *r, struct slice text, struct script_run *run,
-                 struct resp_out *reply)
-{
-    struct slice stored;
-
-    run->body = text;
-    if (!take_shebang(r, &run->body, reply))
-        return false;
-    if (data_script_get(r->txn, slice_str(run->name), &stored))
-        return true;
-    size_t before = resp_len(reply);
-
-    run_in_vm(r, &(struct script_run){.name = run->name, .body = run->body, .compile_only = true},
-              reply);
-    if (resp_len(reply) > before)
-        return false;
-    data_script_put(r->txn, slice_str(run->name), text);
-    return r->txn->error == 0;
-}
-
 /* The client's worker has put the script into the catalog, where its name is found faster than it is computed. */
 static bool load_by_text(struct script_runner *r, struct slice text, char sha[SCRIPT_SHA_TEXT + 1],
                          struct script_run *run, struct resp_out *reply)
 {
-    bool has_catalog = engine_has_catalog(r->engine);
-    const struct catalog_script *known =
-        has_catalog ? catalog_find_text(r->engine->scripts.catalog, text) : NULL;
+    const struct catalog_script *known = catalog_find_text(r->engine->scripts.catalog, text);
 
     if (known != NULL)
         number_format_hex(slice_of(known->reference.name.b, CATALOG_NAME_BYTES), sha);
     else
         script_vm_sha(text, pause_if_due, r, sha);
     run->body = text;
-    return has_catalog ? take_shebang(r, &run->body, reply) : load(r, text, run, reply);
+    return take_shebang(r, &run->body, reply);
 }
 
 /* A flush of the catalog hides the rows. A script that is found enters the catalog, and so reaches the other databases. */
 static bool find_in_rows(struct script_runner *r, const char *sha, struct slice *text)
 {
-    struct catalog *catalog = engine_has_catalog(r->engine) ? r->engine->scripts.catalog : NULL;
+    struct catalog *catalog = r->engine->scripts.catalog;
     struct slice hex = slice_of(sha, SCRIPT_SHA_TEXT);
     struct catalog_name name;
 
-    if ((catalog != NULL && catalog_flushed_databases(catalog) >> r->keyspace->database & 1) ||
+    if (catalog_flushed_databases(catalog) >> r->keyspace->database & 1 ||
         !data_script_get(r->txn, hex, text))
         return false;
-    if (catalog != NULL && number_parse_hex(hex, name.b, sizeof name.b) &&
-        catalog_find(catalog, &name) == NULL)
+    if (number_parse_hex(hex, name.b, sizeof name.b) && catalog_find(catalog, &name) == NULL)
         (void)catalog_add(catalog, &name, *text, CATALOG_FROM_ROW, r->engine->wall_ms);
     return true;
 }
@@ -475,7 +451,7 @@ static bool find_in_catalog(struct script_runner *r, const struct catalog_refere
     uint32_t database = r->keyspace->database;
     uint64_t deadline_us = r->slice_started_us + TEXT_WAIT_US;
 
-    while (catalog != NULL && r->txn->error == 0) {
+    while (r->txn->error == 0) {
         const struct catalog_script *script = catalog_find(catalog, &wanted->name);
         bool live = catalog_is_live(catalog, wanted, database);
 
@@ -590,8 +566,7 @@ static const struct catalog_register *find_function(struct script_runner *r, str
     struct slice library;
     uint64_t timestamp;
 
-    if (catalog == NULL || !varint_take(&name, &timestamp) ||
-        !varint_take_string(&name, &library) || !await_vm(r))
+    if (!varint_take(&name, &timestamp) || !varint_take_string(&name, &library) || !await_vm(r))
         return NULL;
     for (uint64_t deadline_us = r->slice_started_us + TEXT_WAIT_US; r->txn->error == 0;) {
         const struct catalog_register *own =
@@ -645,22 +620,14 @@ static void script(struct script_runner *r, uint32_t argc, const struct slice *a
     char sha[SCRIPT_SHA_TEXT + 1];
     struct slice text;
 
-    if (data_call_is(argv[1], "load")) {
-        script_vm_sha(argv[2], pause_if_due, r, sha);
-        if (load(r, argv[2], &(struct script_run){.name = sha}, reply))
-            resp_text(reply, sha);
-    } else if (data_call_is(argv[1], "exists")) {
-        resp_array(reply, argc - 2);
-        for (uint32_t i = 2; i < argc; i++)
-            resp_integer(reply,
-                         argv[i].len == CATALOG_REFERENCE_BYTES || find(r, argv[i], sha, &text));
-    } else if (argc == 2 ||
-               (argc == 3 && (data_call_is(argv[2], "sync") || data_call_is(argv[2], "async")))) {
-        data_script_flush(r->txn);
-        resp_ok(reply);
-    } else {
-        resp_error(reply, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+    /* A worker of release 0.5.0 sends LOAD and FLUSH here while it does not know every member's version. */
+    if (!data_call_is(argv[1], "exists")) {
+        resp_error(reply, "TRYAGAIN this node has not heard from every member yet");
+        return;
     }
+    resp_array(reply, argc - 2);
+    for (uint32_t i = 2; i < argc; i++)
+        resp_integer(reply, argv[i].len == CATALOG_REFERENCE_BYTES || find(r, argv[i], sha, &text));
 }
 
 static bool run_command(void *arg, struct data_txn *txn, uint32_t argc, const struct slice *argv,

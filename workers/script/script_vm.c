@@ -459,7 +459,7 @@ static int run_job(lua_State *lua)
     bool is_function = run->library.len > 0;
 
     lua_pushcfunction(lua, note_error_line);
-    if (!(is_function ? script_library_push_function(lua) : push_script(lua)) || run->compile_only)
+    if (!(is_function ? script_library_push_function(lua) : push_script(lua)))
         return 0;
     push_arguments(lua, run->argv, run->keys);
     push_arguments(lua, run->argv + run->keys, run->argc - run->keys);

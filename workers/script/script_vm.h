@@ -67,7 +67,6 @@ struct script_run {
     struct slice library; /* empty for a script */
     uint64_t generation;  /* of all libraries; another one drops those that are compiled */
     struct slice body;    /* without a shebang line; only its length is needed if script_vm_has() */
-    bool compile_only;    /* then no reply is written, except for a syntax error */
     uint32_t keys, argc;
     const struct slice *argv; /* the keys, then the other arguments */
 };

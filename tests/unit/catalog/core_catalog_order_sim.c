@@ -750,7 +750,10 @@ static void begin(void)
     catalog_users_put(
         &d, name_of(0),
         (struct catalog_user){0, rules_of((struct user){.password = next_id()}, text)});
-    assert_int_equal(catalog_order_apply_unordered(n->catalog, &d, n->skew_ms, 0), 0);
+    assert_int_equal(catalog_register_set(n->catalog, CATALOG_USER, name_of(0),
+                                          catalog_draft_get(&d, CATALOG_USER, name_of(0)),
+                                          n->skew_ms),
+                     0);
     catalog_draft_free(&d);
     while (n->position < catalog_head(n->catalog) || buf_len(&n->write) > 0) {
         world.now_ms++;

@@ -55,7 +55,7 @@ static struct {
     struct rand rand;
     uint64_t now_ms;
     bool storm, has_registers;
-    uint8_t protocol;
+    bool has_tenants;
     struct replica replicas[REPLICAS];
     struct node nodes[NODES];
     struct packet packets[PACKETS];
@@ -175,10 +175,8 @@ static void deliver_packets(void)
 
 static void encode_all(const struct catalog *c, uint64_t *position, struct buf *out)
 {
-    assert_int_equal(catalog_encode(c, position,
-                                    (struct catalog_texts){.all = true, .protocol = world.protocol},
-                                    SIZE_MAX, out),
-                     0);
+    assert_int_equal(
+        catalog_encode(c, position, (struct catalog_texts){.all = true}, SIZE_MAX, out), 0);
 }
 
 static void run_disk(struct node *n, struct replica *hub)
@@ -224,7 +222,6 @@ static void restart(uint32_t i)
     r->sync = catalog_sync_new(r->catalog, &conf);
     for (uint32_t peer = hub; peer < conf.peers; peer++)
         catalog_sync_set_peer(r->sync, peer, peer != WORKERS + i / WORKERS);
-    catalog_sync_set_protocol(r->sync, world.protocol);
     if (!hub)
         return;
     buf_clear(&n->write);
@@ -271,7 +268,7 @@ static void act(uint32_t i)
                                      below(2) ? CATALOG_LOADED : CATALOG_CACHED, wall_ms),
                          0);
     }
-    if (world.protocol != 0)
+    if (world.has_tenants)
         act_as_tenant(r->catalog, wall_ms);
     r->due_ms = 0;
     if (r->round != 0)
@@ -382,8 +379,7 @@ static const char *run(uint64_t seed)
     memset(&world, 0, sizeof world);
     rand_seed(&world.rand, seed);
     world.has_registers = seed % 3 != 0;
-    /* Odd seeds have no tenants. A quarter of the runs loses the loaders on the way, as during an upgrade. */
-    world.protocol = seed % 2 == 1 ? 0 : seed % 4 == 0 ? PROTOCOL_CATALOG : PROTOCOL_SCRIPT_LOADERS;
+    world.has_tenants = seed % 2 == 0;
     for (size_t i = 0; i < NODES; i++)
         world.nodes[i] = (struct node){.disk = catalog_new(i, NULL, NULL), .skew_ms = below(500)};
     for (uint32_t i = 0; i < REPLICAS; i++)

@@ -450,25 +450,16 @@ static void a_history_of_single_words_still_refuses_a_late_file(void **state)
     EXPECT("on #c &* -@all +get +del");
 }
 
-static void an_older_node_gets_the_users_but_changes_none(void **state)
+static void a_bystander_changes_no_user(void **state)
 {
     struct catalog *old = catalog_new(2, NULL, NULL);
     struct buf batch = {0};
 
     (void)state;
     begin("on #a &* +@all");
-    assert_int_equal(catalog_encode(catalog, &(uint64_t){0},
-                                    (struct catalog_texts){.all = true, .unordered = true},
-                                    SIZE_MAX, &batch),
-                     0);
-    assert_int_equal(catalog_merge(old, buf_slice(&batch), 0), 0);
-    assert_false(catalog_order_has_begun(old));
-    assert_int_equal(catalog_register_usage(old, CATALOG_USER).values, 2);
-    assert_int_equal(catalog_register_usage(old, CATALOG_READING).registers, 0);
     assert_int_equal(catalog_register_set(old, CATALOG_USER, slice_str("app"), slice_str(""),
                                           catalog_order_of(catalog)->stamp / 1000 + 1),
                      0);
-    buf_clear(&batch);
     assert_int_equal(
         catalog_encode(old, &(uint64_t){0}, (struct catalog_texts){.all = true}, SIZE_MAX, &batch),
         0);
@@ -538,7 +529,7 @@ int main(void)
         T(the_default_user_stays_closed_when_its_password_moves_between_the_files),
         T(health_names_what_differs_from_all_files_unless_a_command_did_it),
         T(a_history_of_single_words_still_refuses_a_late_file),
-        T(an_older_node_gets_the_users_but_changes_none),
+        T(a_bystander_changes_no_user),
         T(damaged_records_are_errors),
     };
 

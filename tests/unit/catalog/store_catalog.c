@@ -61,19 +61,13 @@ static int load(uint64_t number, uint32_t database)
     return catalog_load(catalog, &name, slice_of(&number, sizeof number), database, 0);
 }
 
-static struct slice encode_for(uint8_t protocol)
+static struct slice encode(void)
 {
     buf_clear(&out);
-    assert_int_equal(catalog_encode(catalog, &(uint64_t){0},
-                                    (struct catalog_texts){.all = true, .protocol = protocol},
+    assert_int_equal(catalog_encode(catalog, &(uint64_t){0}, (struct catalog_texts){.all = true},
                                     SIZE_MAX, &out),
                      0);
     return buf_slice(&out);
-}
-
-static struct slice encode(void)
-{
-    return encode_for(PROTOCOL_NEWEST);
 }
 
 static void endless_scripts_evict_only_unused_cached_ones_for_good(void **state)
@@ -182,19 +176,16 @@ static void a_backup_counts_a_flushed_script_as_cached(void **state)
 /* It was loaded in database 2 at 2, and in an unknown one at 1. */
 #define LOADERS_RECORD "\6\204\200\4\2\1\2" REFERENCE "\10return 1"
 
-static void loaders_keep_their_bytes_and_an_older_version_gets_none(void **state)
+static void loaders_keep_their_bytes(void **state)
 {
     (void)state;
     for (size_t len = 1; len < sizeof LOADERS_RECORD - 1; len++)
         assert_int_equal(catalog_merge(catalog, slice_of(LOADERS_RECORD, len), false), -ERR_FORMAT);
     assert_int_equal(catalog_merge(catalog, BYTES("\6\4\3\3" REFERENCE), false), -ERR_FORMAT);
     assert_int_equal(catalog_merge(catalog, BYTES("\6\4\2\1" REFERENCE), false), -ERR_FORMAT);
-    assert_int_equal(catalog_merged_protocol(catalog), 0);
     assert_int_equal(catalog_merge(catalog, BYTES("\6\4\2\3" REFERENCE), false), -ERR_NOTFOUND);
     assert_int_equal(catalog_merge(catalog, BYTES(CUTOFFS LOADERS_RECORD), false), 0);
-    assert_int_equal(catalog_merged_protocol(catalog), PROTOCOL_SCRIPT_LOADERS);
     assert_true(slice_equal(encode(), BYTES(CUTOFFS LOADERS_RECORD)));
-    assert_true(slice_equal(encode_for(PROTOCOL_CATALOG), BYTES(BATCH)));
 }
 
 static void neither_a_use_nor_a_row_undoes_a_flush(void **state)
@@ -239,24 +230,6 @@ static void a_library_keeps_its_bytes(void **state)
     assert_int_equal(f.flags, CATALOG_FUNCTION_NO_WRITES | CATALOG_FUNCTION_DESCRIBED);
     assert_true(slice_equal(f.description, slice_str("text")));
     assert_true(slice_equal(encode(), BYTES(BATCH LIBRARY_RECORD)));
-}
-
-static uint8_t write_user(const char *value, uint64_t wall_ms, uint64_t age_ms)
-{
-    assert_int_equal(catalog_register_backdate(catalog, CATALOG_USER, slice_str("app"),
-                                               slice_str(value), wall_ms, age_ms),
-                     0);
-    return catalog_register_value(catalog, CATALOG_USER, slice_str("app")).data[0];
-}
-
-static void an_old_edit_loses_against_a_later_change_but_not_against_a_wrong_clock(void **state)
-{
-    (void)state;
-    assert_int_equal(write_user("a", 100, 0), 'a');
-    assert_int_equal(write_user("b", 200, 150), 'a');
-    assert_int_equal(write_user("c", 200, 50), 'c');
-    assert_int_equal(write_user("d", 9000, 0), 'd');
-    assert_int_equal(write_user("e", 300, 50), 'e');
 }
 
 static int keep_message(void *context, uint32_t peer, struct slice message)
@@ -378,11 +351,10 @@ int main(void)
         TEST(a_database_keeps_its_share_when_another_has_used_up_the_limit),
         TEST(loads_and_flushes_of_one_database_evict_no_script_that_is_in_use),
         TEST(a_backup_counts_a_flushed_script_as_cached),
-        TEST(loaders_keep_their_bytes_and_an_older_version_gets_none),
+        TEST(loaders_keep_their_bytes),
         TEST(neither_a_use_nor_a_row_undoes_a_flush),
         TEST(a_batch_keeps_its_bytes),
         TEST(a_library_keeps_its_bytes),
-        TEST(an_old_edit_loses_against_a_later_change_but_not_against_a_wrong_clock),
         TEST(a_message_keeps_its_bytes_and_may_be_garbage),
         TEST(the_file_keeps_its_bytes_and_its_undamaged_blocks),
     };

@@ -225,6 +225,12 @@ static inline void fake_change(void *arg, uint64_t token, struct slice author, s
     catalog_free(empty);
 }
 
+static inline void fake_sync(void *arg, enum catalog_scope scope, uint64_t token)
+{
+    (void)scope;
+    clients_reply(((struct fake *)arg)->clients, token, &(struct coord_reply){0});
+}
+
 static inline struct fake *fake_new(struct loop *loop)
 {
     struct fake *f = calloc(1, sizeof *f);
@@ -239,7 +245,10 @@ static inline struct fake *fake_new(struct loop *loop)
                                 .get = fake_get,
                                 .pressure = fake_pressure,
                                 .info = fake_info,
-                                .scripts.change = fake_change,
+                                .scripts = {.caught_up = true,
+                                            .catalog = catalog_new(1, NULL, NULL),
+                                            .sync = fake_sync,
+                                            .change = fake_change},
                                 .config = fake_config};
     int rc = clients_open(&f->clients, loop, &f->engine);
     assert(rc == 0);
@@ -249,6 +258,7 @@ static inline struct fake *fake_new(struct loop *loop)
 static inline void fake_free(struct fake *f)
 {
     clients_close(f->clients);
+    catalog_free(f->engine.scripts.catalog);
     for (uint32_t i = 0; i < FAKE_SLOTS; i++) {
         free((void *)(uintptr_t)f->entries[i].key.data);
         buf_free(&f->entries[i].object);

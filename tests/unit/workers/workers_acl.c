@@ -2,8 +2,8 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/varint.h"
+#include "workers/acl/acl_edit.h"
 #include "workers/acl/acl_log.h"
-#include "workers/acl/acl_unordered.h"
 #include "workers/table/command.h"
 
 #include <setjmp.h>
@@ -245,7 +245,7 @@ static void a_user_stays_in_its_databases(void **state)
     assert_int_equal(verdict("flushdb"), ACL_ALLOWED);
     assert_int_equal(verdict("flushall"), ACL_NO_DATABASE);
     shows("user u off ~* &* db=1,2 +@all (~shared resetchannels db=0 -@all +get)");
-    assert_int_equal(acl_user_describe_in(user, 0, true, &rules), 0);
+    assert_int_equal(acl_user_describe_in(user, 0, &rules), 0);
     assert_true(slice_equal(slice_of(buf_head(&rules), buf_len(&rules)),
                             slice_str("-@all (~shared resetchannels -@all +get)")));
     buf_free(&rules);
@@ -414,12 +414,8 @@ static void the_log_keeps_the_newest_and_counts_what_is_alike(void **state)
 
 static void the_registers_of_users_keep_their_bytes(void **state)
 {
-    struct slice first = slice_str("user default on nopass ~* &* +@all");
-    struct slice second = slice_str("user app off resetchannels -@all");
-    uint8_t digests[20] = {[8] = 3, 'a', 'p', 'p'};
     struct catalog *c = catalog_new(1, NULL, NULL);
     struct catalog_draft d = catalog_draft_begin(c, 1);
-    struct buf users = {0};
     struct acl a;
 
     (void)state;
@@ -428,19 +424,8 @@ static void the_registers_of_users_keep_their_bytes(void **state)
     struct acl_edit e = {.acl = &a, .draft = &d};
 
     assert_true(acl_edit_draft(&e, BYTES("\0\3app")));
-    assert_int_equal(acl_catalog_encode_users(&a, false, &users), 0);
-    acl_unordered_read_files(
-        &e, &(struct catalog_files){slice_str("on nopass ~* &* +@all"), buf_slice(&users), true},
-        &(struct catalog_reader){.node = slice_str("node")});
-    assert_int_equal(catalog_order_apply_unordered(c, &d, 1, 0), 0);
-    assert_int_equal(catalog_head(c), 2);
-    assert_true(slice_equal(catalog_register_value(c, 1, slice_str("app")),
+    assert_true(slice_equal(catalog_draft_get(&d, 1, slice_str("app")),
                             BYTES("\7\0\0\0\0\0\0\0off resetchannels -@all")));
-    store_le64(digests, hash64(first.data, first.len));
-    store_le64(digests + 12, hash64(second.data, second.len));
-    assert_true(slice_equal(catalog_register_value(c, 2, slice_str("node")),
-                            slice_of(digests, sizeof digests)));
-    buf_free(&users);
     acl_close(&a);
     catalog_draft_free(&d);
     catalog_free(c);

@@ -185,9 +185,7 @@ static void select_succeeds_before_the_groups_exist(void **state)
 {
     (void)state;
     view.groups.founding = 0;
-    view.members[1].protocol = 2;
-    ASK("SELECT 2\r\nGET k", OK "-CLUSTERDOWN database 2 is not available until every member "
-                                "speaks protocol 3: upgrade two or remove its protocol_max\r\n");
+    ASK("SELECT 2", OK);
     fake->engine.view = NULL;
     fake->engine.conf.groups.databases = 16;
     ASK("SELECT 15\r\nGET k", OK "-CLUSTERDOWN this node has not joined a cluster yet\r\n");

@@ -94,12 +94,9 @@ static void a_full_group_makes_the_gets_wait(void **state)
     close(second);
 }
 
-static void old_members_ordered_shards_and_tracking_get_no_batch(void **state)
+static void ordered_shards_and_tracking_get_no_batch(void **state)
 {
     (void)state;
-    view.members[1].protocol = PROTOCOL_BOUNDED_READS - 1;
-    assert_string_equal(read_with(4, READS), VALUES);
-    view.members[1].protocol = PROTOCOL_NEWEST;
     view.shards[1] = (struct ring_shards){.bits = 1, .ordered = 1};
     assert_string_equal(read_with(4, READS), VALUES);
     view.shards[1] = (struct ring_shards){0};
@@ -143,7 +140,7 @@ int main(void)
         TEST(after_a_failure_each_get_has_its_own_outcome),
         TEST(a_batch_that_is_late_is_ignored),
         TEST(a_full_group_makes_the_gets_wait),
-        TEST(old_members_ordered_shards_and_tracking_get_no_batch),
+        TEST(ordered_shards_and_tracking_get_no_batch),
         TEST(a_forbidden_key_is_not_fetched),
         TEST(the_request_keeps_its_bytes),
     };

@@ -478,22 +478,22 @@ static void test_versions(void **state)
 {
     struct world *w = make_world(2, "secret");
     struct node *a = &w->node[0], *b = &w->node[1];
-    struct msg show = {.kind = MSG_SHOW};
+    struct msg newest = {.kind = MSG_PLACEMENT};
 
     (void)state;
     connect_all(w);
-    assert_int_equal(link_set_send(a->set, 1, 0, &show), 0);
-    speak_anew(w, 1, 1, 1);
+    assert_int_equal(link_set_send(a->set, 1, 0, &newest), 0);
+    speak_anew(w, 1, PROTOCOL_OLDEST, PROTOCOL_OLDEST);
     UNTIL(w, stats_of(a).links_up == 1 && stats_of(b).links_up == 1 && stats_of(a).connects == 2);
     assert_int_equal(stats_of(a).links_older, 1);
     assert_int_equal(stats_of(b).links_older, 0);
-    assert_int_equal(link_set_send(a->set, 1, 0, &show), -ERR_UNAVAILABLE);
+    assert_int_equal(link_set_send(a->set, 1, 0, &newest), -ERR_UNAVAILABLE);
     assert_int_equal(say(a, 1, 0), 0);
     UNTIL(w, b->next_token == 1);
-    speak_anew(w, 1, 2, PROTOCOL_NEWEST + 1); /* of the future */
+    speak_anew(w, 1, PROTOCOL_NEWEST, PROTOCOL_NEWEST + 1); /* of the future */
     UNTIL(w, stats_of(a).connects == 3);
     assert_int_equal(stats_of(a).links_older, 0);
-    assert_int_equal(link_set_send(a->set, 1, 0, &show), 0);
+    assert_int_equal(link_set_send(a->set, 1, 0, &newest), 0);
     speak_anew(w, 1, PROTOCOL_NEWEST + 1, PROTOCOL_NEWEST + 1);
     UNTIL(w, stats_of(b).dropped_handshake > 0 && !link_set_reachable(a->set, 1, 0));
     assert_int_equal(stats_of(a).connects, 3);
@@ -534,22 +534,6 @@ static void test_group_garbage(void **state)
     assert_int_equal(send_group(a, 1, 0, 0), 0);
     UNTIL(w, a->downs > 0 && b->downs > 0);
     assert_int_equal(stats_of(b).dropped_format, 1);
-    free_world(w);
-}
-
-static void test_group_versions(void **state)
-{
-    struct world *w = make_patient_pair();
-    struct node *a = &w->node[0], *b = &w->node[1];
-
-    (void)state;
-    speak_anew(w, 1, 1, PROTOCOL_GROUPS - 1);
-    assert_int_equal(send_group(a, 1, 0, 5), 0);
-    UNTIL(w, stats_of(a).links_up == 1);
-    assert_int_equal(send_group(a, 1, 0, 5), -ERR_UNAVAILABLE);
-    assert_int_equal(say(a, 1, 0), 0);
-    UNTIL(w, b->messages == 1 && link_set_flushed(a->set));
-    assert_int_equal(b->group_messages, 0);
     free_world(w);
 }
 
@@ -829,7 +813,6 @@ int main(void)
         TEST("workers of mixed versions speak the lowest common one", test_versions),
         TEST("group messages have a lane of their own", test_group_lane),
         TEST("a malformed group message drops the connection", test_group_garbage),
-        TEST("an older worker gets no group message", test_group_versions),
         TEST("idle links stay", test_idle),
         TEST("links follow the view", test_view_changes),
         TEST("remote members have their own timeout and counts, and no part in readiness",

@@ -91,8 +91,7 @@ static bool has_only_permanent_links(void)
     return all;
 }
 
-/* `protocol` is the newest of the second node. */
-static void begin(uint32_t timeout_ms, uint32_t idle_ms, uint8_t protocol)
+static void begin(uint32_t timeout_ms, uint32_t idle_ms)
 {
     world = (struct world){.count = 2 * WORKERS};
     refused_writes = 0;
@@ -108,15 +107,13 @@ static void begin(uint32_t timeout_ms, uint32_t idle_ms, uint8_t protocol)
                                           .workers = WORKERS};
     }
     for (unsigned i = 0; i < w->count; i++) {
-        w->node[i].conf =
-            (struct link_set_conf){.self = view.members[i / WORKERS].id,
-                                   .cluster = "test",
-                                   .secret = "secret",
-                                   .worker = (uint16_t)(i % WORKERS),
-                                   .workers = WORKERS,
-                                   .protocol = {1, i < WORKERS ? PROTOCOL_NEWEST : protocol},
-                                   .peer_timeout_ms = timeout_ms,
-                                   .idle_ms = idle_ms};
+        w->node[i].conf = (struct link_set_conf){.self = view.members[i / WORKERS].id,
+                                                 .cluster = "test",
+                                                 .secret = "secret",
+                                                 .worker = (uint16_t)(i % WORKERS),
+                                                 .workers = WORKERS,
+                                                 .peer_timeout_ms = timeout_ms,
+                                                 .idle_ms = idle_ms};
         start(&w->node[i]);
     }
     UNTIL(w, has_only_permanent_links());
@@ -169,7 +166,7 @@ static void freeze(unsigned workers)
 static void a_link_opens_for_a_message_and_closes_when_it_is_idle(void **state)
 {
     (void)state;
-    begin(HOUR_MS, 50, PROTOCOL_NEWEST);
+    begin(HOUR_MS, 50);
     assert_int_equal(reachable(), 0xf);
     assert_true(link_set_answers(a->set, 1, 2) && !link_set_connected(a->set, 1, 2));
     assert_int_equal(say(a, 2, 0), 0);
@@ -188,7 +185,7 @@ static void closing_loses_and_reorders_nothing(void **state)
     uint64_t sent = 0;
 
     (void)state;
-    begin(HOUR_MS, 1, PROTOCOL_NEWEST);
+    begin(HOUR_MS, 1);
     for (unsigned round = 0; stats_of(a).closed_idle < 30; round++) {
         for (unsigned i = 0; i < 3; i++, sent++) {
             assert_int_equal(say(a, 2, sent), 0);
@@ -204,7 +201,7 @@ static void closing_loses_and_reorders_nothing(void **state)
 static void a_message_for_a_closing_link_takes_the_next_connection(void **state)
 {
     (void)state;
-    begin(HOUR_MS, 50, PROTOCOL_NEWEST);
+    begin(HOUR_MS, 50);
     assert_int_equal(say(a, 2, 0), 0);
     UNTIL(w, b[2].messages == 1);
     freeze(1 << 2);
@@ -215,21 +212,10 @@ static void a_message_for_a_closing_link_takes_the_next_connection(void **state)
     assert_no_failure();
 }
 
-static void a_link_to_an_older_worker_stays_open(void **state)
-{
-    (void)state;
-    begin(HOUR_MS, 1, PROTOCOL_IDLE_LINKS - 1);
-    assert_int_equal(say(a, 2, 0), 0);
-    UNTIL(w, b[2].messages == 1 && stats_of(&b[2]).links_up == 2);
-    run_for(w, 100000);
-    assert_int_equal(stats_of(a).links_up, 2);
-    assert_int_equal(stats_of(a).closed_idle + stats_of(&b[2]).closed_idle, 0);
-}
-
 static void all_workers_of_a_killed_node_are_unreachable_until_it_returns(void **state)
 {
     (void)state;
-    begin(HOUR_MS, 50, PROTOCOL_NEWEST);
+    begin(HOUR_MS, 50);
     for (unsigned i = 0; i < WORKERS; i++) {
         stop(&b[i]);
         assert_int_equal(shutdown(b[i].listen_fd, SHUT_RD), 0); /* it keeps the port */
@@ -255,7 +241,7 @@ static void all_workers_of_a_killed_node_are_unreachable_until_it_returns(void *
 static void all_workers_of_a_frozen_node_are_unreachable_without_a_request(void **state)
 {
     (void)state;
-    begin(200, 50, PROTOCOL_NEWEST);
+    begin(200, 50);
     freeze(0xf);
     UNTIL(w, reachable() == 0);
     assert_false(link_set_ended(a->set, 1));
@@ -270,7 +256,7 @@ static void all_workers_of_a_frozen_node_are_unreachable_without_a_request(void 
 static void a_crashed_partner_does_not_take_its_node_along(void **state)
 {
     (void)state;
-    begin(HOUR_MS, 50, PROTOCOL_NEWEST);
+    begin(HOUR_MS, 50);
     stop(b);
     UNTIL(w, reachable() == 0xe && stats_of(a).links_up == 1);
     run_for(w, 150000);
@@ -284,7 +270,7 @@ static void a_crashed_partner_does_not_take_its_node_along(void **state)
 static void the_other_workers_are_found_while_partner_and_scout_hang(void **state)
 {
     (void)state;
-    begin(200, 50, PROTOCOL_NEWEST);
+    begin(200, 50);
     freeze(0x3);
     UNTIL(w, downs_of[3] > 0);
     UNTIL(w, (reachable() & 0xd) == 0xc);
@@ -293,7 +279,7 @@ static void the_other_workers_are_found_while_partner_and_scout_hang(void **stat
 static void a_write_that_waits_for_a_silent_worker_is_refused_and_the_rest_arrives(void **state)
 {
     (void)state;
-    begin(400, HOUR_MS, PROTOCOL_NEWEST);
+    begin(400, HOUR_MS);
     freeze(1 << 2);
     assert_int_equal(say(a, 2, 0), 0);
     assert_int_equal(give_write(2), 0);
@@ -308,7 +294,7 @@ static void a_write_that_waits_for_a_silent_worker_is_refused_and_the_rest_arriv
 static void a_silent_worker_keeps_its_link_while_its_group_messages_arrive(void **state)
 {
     (void)state;
-    begin(200, HOUR_MS, PROTOCOL_NEWEST);
+    begin(200, HOUR_MS);
     freeze(1);
     for (unsigned silent_steps = 0; silent_steps<20; silent_steps += downs_of[0]> 0) {
         assert_int_equal(send_group(b, 0, 0, 1), 0);
@@ -323,7 +309,7 @@ static void a_silent_worker_keeps_its_link_while_its_group_messages_arrive(void 
 static void a_leaving_node_gets_no_write_through_a_new_link(void **state)
 {
     (void)state;
-    begin(HOUR_MS, HOUR_MS, PROTOCOL_NEWEST);
+    begin(HOUR_MS, HOUR_MS);
     link_set_leave(b->set);
     UNTIL(w, link_set_left(b->set) && stats_of(a).links_up == 2);
     assert_false(link_set_ended(a->set, 1));
@@ -343,7 +329,6 @@ int main(void)
         TEST(a_link_opens_for_a_message_and_closes_when_it_is_idle),
         TEST(closing_loses_and_reorders_nothing),
         TEST(a_message_for_a_closing_link_takes_the_next_connection),
-        TEST(a_link_to_an_older_worker_stays_open),
         TEST(all_workers_of_a_killed_node_are_unreachable_until_it_returns),
         TEST(all_workers_of_a_frozen_node_are_unreachable_without_a_request),
         TEST(a_crashed_partner_does_not_take_its_node_along),

@@ -254,7 +254,7 @@ static void a_subscription_that_a_publisher_did_not_know_is_disconnected(void **
     leave(1, &late);
 }
 
-static void a_worker_of_an_older_protocol_delays_no_subscriber(void **state)
+static void a_worker_whose_link_refuses_delays_no_subscriber(void **state)
 {
     (void)state;
     struct client a = {0};
@@ -472,7 +472,7 @@ int main(void)
         TEST(nothing_is_sent_while_no_client_subscribes),
         TEST(a_partition_disconnects_subscribers_only_if_a_message_was_lost),
         TEST(a_subscription_that_a_publisher_did_not_know_is_disconnected),
-        TEST(a_worker_of_an_older_protocol_delays_no_subscriber),
+        TEST(a_worker_whose_link_refuses_delays_no_subscriber),
         TEST(a_restarted_worker_learns_the_subscriptions_before_it_publishes),
         TEST(a_backed_up_link_makes_its_publishers_wait),
         TEST(a_pathological_pattern_costs_only_its_own_subscriber),

@@ -25,7 +25,7 @@ static struct broker {
     struct buf to[BROKERS]; /* each message is its length and its encoding */
     unsigned sent[BROKERS];
     bool frozen, mute; /* mute: its messages are lost */
-    bool older;        /* it sends no field of protocol 4 */
+    bool hides_roster; /* it sends no roster */
 } brokers[BROKERS];
 
 static struct ring_view view;
@@ -58,7 +58,7 @@ static int send_message(void *context, uint16_t member, uint16_t worker, const s
     from->sent[to]++;
     if (from->mute)
         return 0;
-    if (from->older)
+    if (from->hides_roster)
         copy.u.PUBSUB.received = copy.u.PUBSUB.roster.len = 0;
     assert_int_equal(msg_codec_encode(&copy, &encoded), 0);
     size_t len = buf_len(&encoded);
@@ -230,11 +230,11 @@ static void a_restarted_worker_asks_the_workers_on_the_roster_and_no_others(void
     assert_int_equal(brokers[0].sent[5] + brokers[0].sent[7], 0);
 }
 
-static void a_restarted_worker_asks_all_workers_of_an_older_node(void **state)
+static void a_restarted_worker_asks_all_workers_of_a_node_without_a_valid_roster(void **state)
 {
     (void)state;
     for (unsigned i = WORKERS; i < BROKERS; i++)
-        brokers[i].older = true;
+        brokers[i].hides_roster = true;
     check_restarted_publisher();
 }
 
@@ -292,7 +292,7 @@ int main(void)
         TEST(without_subscribers_only_paired_workers_ever_talk),
         TEST(with_idle_subscribers_only_paired_workers_go_on_talking),
         TEST(a_restarted_worker_asks_the_workers_on_the_roster_and_no_others),
-        TEST(a_restarted_worker_asks_all_workers_of_an_older_node),
+        TEST(a_restarted_worker_asks_all_workers_of_a_node_without_a_valid_roster),
         TEST(a_restarted_worker_gets_the_roster_although_its_partner_hangs),
         TEST(the_subscriptions_of_a_restarted_worker_are_forgotten_everywhere),
         TEST(the_loss_of_the_last_message_is_detected),

@@ -311,9 +311,6 @@ static void cw_shard_checks_its_arguments_and_runs_alone(void **state)
     assert_has(ask(fd, "CW.SHARD 6"), "power of two");
     assert_has(ask(fd, "SELECT 0\r\nCW.SHARD 2\r\nSELECT 1"),
                "-ERR database 0 is not linearizable");
-    view.members[1].protocol = PROTOCOL_SHARDS - 1;
-    assert_has(ask(fd, "CW.SHARD 8"), "upgrade two");
-    view.members[1].protocol = PROTOCOL_SHARDS;
     ASK("GET k\r\nCW.SHARD 8 ORDERED\r\nGET k", "");
     for (uint32_t i = 1; i <= 3; i++) {
         assert_int_equal(shards.count, i);
