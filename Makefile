@@ -249,11 +249,15 @@ core_large_alone_LIB := $(call objects,$(filter-out $(patsubst %,core/available/
 # This one injects bugs, which only the simulator's objects have.
 core_catalog_order_sim_LIB := $(patsubst %.c,$(BUILD)/obj-sim/%.o,$(call folder,core/catalog)) $(LIB)
 
+# The tests of the client side replace the two protocols by fakes: see tests/unit/kit/fake_engine.h.
+FAKE_LDFLAGS := $(patsubst %,-Xlinker --wrap=%,$(shell sed -n 's/^WRAPS(\(.*\));$$/\1/p' tests/unit/kit/fake_engine.h))
+FAKE_TESTS   := $(basename $(notdir $(shell grep -lE '(fake_engine|cmd_kit|database_kit)\.h' tests/unit/workers/*.c)))
+
 define unit_rule
 $(BUILD)/tests/$(1): $(call objects,$(filter %/$(1).c,$(UNIT_SRC))) $(patsubst %,$(BUILD)/lib%.a,$(filter $(firstword $(subst _, ,$(1))),$(BODIES) tools)) $(or $($(1)_LIB),$(LIB))
 	@mkdir -p $$(@D)
 	$(if $(V),,@echo "  LD    $$@")
-	$(Q)$(CC) $$(ALL_LDFLAGS) -o $$@ $$^ $$(TEST_LIBS) $$(LIBS)
+	$(Q)$(CC) $$(ALL_LDFLAGS) $(if $(filter $(1),$(FAKE_TESTS)),$(FAKE_LDFLAGS)) -o $$@ $$^ $$(TEST_LIBS) $$(LIBS)
 endef
 $(foreach t,$(notdir $(UNIT)),$(eval $(call unit_rule,$(t))))
 

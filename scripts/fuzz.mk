@@ -18,6 +18,7 @@ FUZZ_OBJ     := build/fuzz/obj
 
 fuzz_psync_SRC := tools/move/format/psync.c tools/move/format/source_position.c
 fuzz_rdb_file_SRC := $(patsubst %,tools/move/format/rdb_%.c,file input module open value) tools/move/format/aof.c tools/move/format/psync.c
+fuzz_script_LDFLAGS := -Xlinker --wrap=group_set_expect_pause
 fuzz_packed_SRC := tests/fuzz/paged_state.c
 fuzz_group_SRC := tests/group/memory_disk.c tests/group/memory_image.c tests/group/memory_items.c
 
@@ -33,7 +34,7 @@ build/fuzz/libfuzzed.a: $(patsubst %.c,$(FUZZ_OBJ)/%.o,$(call folder,base core i
 define fuzz_rule
 build/fuzz/$(1): $(patsubst %.c,$(FUZZ_OBJ)/%.o,tests/fuzz/$(1).c $($(1)_SRC)) build/fuzz/libfuzzed.a tests/fuzz/driver.c
 	$$(Q)$$(FUZZ_CC) $$(FUZZ_FLAGS) -fsanitize=$$(if $$(FUZZ_CLANG),fuzzer$$(,))address,undefined \
-	  -o $$@ $$(if $$(FUZZ_CLANG),,tests/fuzz/driver.c) $$(filter-out %.c,$$^) $$(LDFLAGS) $$(SCRIPT_LIBS) $$(LIBS)
+	  -o $$@ $$(if $$(FUZZ_CLANG),,tests/fuzz/driver.c) $$(filter-out %.c,$$^) $($(1)_LDFLAGS) $$(LDFLAGS) $$(SCRIPT_LIBS) $$(LIBS)
 endef
 $(foreach t,$(FUZZ_TARGETS),$(eval $(call fuzz_rule,$(t))))
 -include $(shell find $(FUZZ_OBJ) -name '*.d' 2>/dev/null)
@@ -50,7 +51,7 @@ define fuzz_driver_rule
 $(BUILD)/fuzz-drivers/$(1): $(call objects,tests/fuzz/driver.c tests/fuzz/$(1).c $($(1)_SRC)) $(BUILD)/libworkers.a $(BUILD)/libgossipd.a $(LIB)
 	@mkdir -p $$(@D)
 	$(if $(V),,@echo "  LD    $$@")
-	$(Q)$(CC) $$(ALL_LDFLAGS) -o $$@ $$^ $$(LIBS)
+	$(Q)$(CC) $$(ALL_LDFLAGS) $($(1)_LDFLAGS) -o $$@ $$^ $$(LIBS)
 endef
 $(foreach t,$(FUZZ_TARGETS),$(eval $(call fuzz_driver_rule,$(t))))
 $(call objects,$(wildcard tests/fuzz/*.c)): ALL_CFLAGS += -Og -fno-lto
@@ -61,4 +62,4 @@ fuzz-drivers: $(addprefix $(BUILD)/fuzz-drivers/,$(FUZZ_TARGETS))
 # The bench of the client side needs the workers' files.
 $(BUILD)/bench-resp: $(BUILD)/obj/tests/bench/bench-resp.o $(call objects,$(call body,workers)) $(LIB)
 	$(if $(V),,@echo "  LD    $@")
-	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
+	$(Q)$(CC) $(ALL_LDFLAGS) $(FAKE_LDFLAGS) -o $@ $^ $(LIBS)

@@ -1,5 +1,6 @@
 /* A worker: one process per CPU, the only writer of the vnodes assigned to it. This file brings the
- * parts up in order, runs the loop, and takes them down. It holds no logic of its own. */
+ * parts up in order, runs the loop, and takes them down. It also gives each incoming message to its part, and fills
+ * struct engine. */
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -7,7 +8,6 @@
 #include "base/rand.h"
 #include "conf/cgroup.h"
 #include "core/available/coord/coord_delta.h"
-#include "core/available/coord/coord_query.h"
 #include "core/available/handoff/handoff.h"
 #include "store/commit/commit_area.h"
 #include "store/fs/catalog_file.h"
@@ -19,7 +19,6 @@
 #include "workers/client/read_batch.h"
 #include "workers/client/read_share.h"
 #include "workers/connection/connection.h"
-#include "workers/database/database.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/ask.h"
 #include "workers/replica/coord_host.h"
@@ -250,23 +249,6 @@ static void on_link_silent(void *arg, uint16_t member, uint16_t worker)
     catalog_host_link_down(w);
 }
 
-static int engine_put(void *arg, uint64_t token, const struct msg_PUT *put)
-{
-    struct worker *w = arg;
-
-    if (w->engine.view == NULL)
-        return -ERR_UNAVAILABLE;
-    return coord_put(w->coord, token, put, w->engine.now_us, w->engine.wall_ms);
-}
-
-static int engine_query(void *arg, uint64_t token, const struct object *object,
-                        struct slice request)
-{
-    struct worker *w = arg;
-
-    return coord_query(w->coord, token, object, request, w->engine.now_us, w->engine.wall_ms);
-}
-
 static bool engine_is_relaxed(void *arg, const struct slice *key)
 {
     const struct conf *c = &((struct worker *)arg)->conf;
@@ -275,40 +257,6 @@ static bool engine_is_relaxed(void *arg, const struct slice *key)
         if (key != NULL ? slice_has_prefix(*key, slice_str(p->prefix)) : p->relaxed)
             return p->relaxed;
     return c->cluster.relaxed;
-}
-
-static int engine_check_mergeable(void *arg, struct slice key)
-{
-    return coord_check_mergeable(((struct worker *)arg)->coord, key);
-}
-
-static uint32_t engine_next_coordinator(void *arg, const struct msg_PUT *put)
-{
-    return coord_next_coordinator(((struct worker *)arg)->coord, put);
-}
-
-static uint32_t engine_last_coordinator(void *arg)
-{
-    return coord_last_coordinator(((struct worker *)arg)->coord);
-}
-
-static int engine_get(void *arg, uint64_t token, const struct msg_GET *get)
-{
-    struct worker *w = arg;
-
-    if (w->engine.view == NULL)
-        return -ERR_UNAVAILABLE;
-    return coord_get(w->coord, token, get, w->engine.now_us, w->engine.wall_ms);
-}
-
-static int engine_get_after(void *arg, uint64_t token, const struct msg_GET *get,
-                            struct slice context)
-{
-    struct worker *w = arg;
-
-    if (w->engine.view == NULL)
-        return -ERR_UNAVAILABLE;
-    return coord_get_after(w->coord, token, get, context, w->engine.now_us, w->engine.wall_ms);
 }
 
 static int engine_send_batch(void *arg, uint16_t worker, const struct msg *m)
@@ -544,13 +492,6 @@ static void on_admin_answer(void *arg, uint64_t token, int rc, struct slice answ
     clients_reply(w->clients, token, &reply);
 }
 
-static uint8_t engine_replicas(void *arg, struct slice key)
-{
-    const struct worker *w = arg;
-
-    return coord_replicas(w->coord, key);
-}
-
 static uint64_t other_workers_output(void *arg)
 {
     const struct worker *w = arg;
@@ -562,27 +503,17 @@ static uint64_t other_workers_output(void *arg)
     return bytes;
 }
 
-/* The counter is of commands, and the group host has counted the batch as one. */
-static bool send_gets(struct conn *conn, const struct read_batch_gets *gets)
-{
-    struct worker *w = conn->clients->engine->arg;
-    bool sent = database_send_gets(conn, gets);
-
-    worker_seg_count(&w->seg, CTR_group_requests, sent ? gets->argc - 2 : 0);
-    return sent;
-}
-
 static void open_clients(struct worker *w)
 {
     char why[ACL_WHY] = "";
 
     w->engine.arg = w;
+    w->engine.coord = w->coord;
     w->engine.worker = w->index;
-    w->engine.put = engine_put;
-    w->engine.get = engine_get;
-    w->engine.send_batch = w->workers > 1 ? engine_send_batch : NULL;
+    w->engine.counters = &w->seg.body->counters;
+    w->engine.replica = worker_info_replica;
+    w->engine.send_batch = engine_send_batch;
     w->engine.prefetch_at = prefetch_at;
-    w->engine.get_after = engine_get_after;
     w->engine.answers = engine_answers;
     w->engine.ended = engine_ended;
     w->engine.reach = engine_reach;
@@ -601,12 +532,7 @@ static void open_clients(struct worker *w)
     w->engine.first_refusal = worker_info_first_refusal;
     w->engine.show = ask_show;
     w->engine.request_script_control = ask_script_control;
-    w->engine.replicas = engine_replicas;
-    w->engine.query = engine_query;
-    w->engine.check_mergeable = engine_check_mergeable;
     w->engine.is_relaxed = engine_is_relaxed;
-    w->engine.next_coordinator = engine_next_coordinator;
-    w->engine.last_coordinator = engine_last_coordinator;
     w->engine.info = worker_info_fill;
     w->engine.publish_clients = worker_info_publish_clients;
     w->engine.readiness = worker_readiness;
@@ -614,6 +540,9 @@ static void open_clients(struct worker *w)
     w->engine.config = worker_info_config;
     w->engine.config_set = worker_config_set;
     w->engine.compact = worker_compact;
+    w->engine.other_workers_output = other_workers_output;
+    w->engine.room_elsewhere = worker_files_room_elsewhere;
+    worker_balance_open(w);
     worker_compact_configure(w);
     worker_fill_engine_conf(w);
     int rc = clients_open(&w->clients, w->loop, &w->engine);
@@ -633,10 +562,6 @@ static void open_clients(struct worker *w)
         child_give_up(&w->child, err_is_shortage(users) ? EXIT_START : CONF_EXIT, "%s", why);
     if (rc != 0)
         give_up("cannot serve clients", rc, NULL);
-    w->clients->other_workers_output = other_workers_output;
-    w->clients->room_elsewhere = worker_files_room_elsewhere;
-    w->clients->balancer = &worker_balancer;
-    w->clients->send_gets = send_gets;
     worker_files_update(w);
 }
 

@@ -168,7 +168,7 @@ void worker_buffers_open(struct worker *w);
 void worker_buffers_turn(struct worker *w);
 
 /* worker_files.c: divide the limit of open files anew; call it whenever the ring or the vnodes may have
- * changed. The second function is the clients' room_elsewhere. */
+ * changed. The second function is the engine's room_elsewhere. */
 void worker_files_update(struct worker *w);
 bool worker_files_room_elsewhere(void *arg);
 
@@ -206,6 +206,7 @@ void worker_pubsub_receive(struct worker *w, uint16_t member, uint16_t worker,
 /* worker_info.c: fill what INFO and CONFIG GET want; the engine's callbacks. */
 void worker_info_fill(void *arg, struct worker_info *info);
 void worker_info_traffic(void *arg, uint32_t database, struct traffic *sum);
+void worker_info_replica(void *arg, struct group_id group, struct group_status *out);
 bool worker_info_config(void *arg, unsigned i, const char **name, char *value, size_t size);
 /* Publish how many clients this worker has; how many have the others, by their latest word? */
 uint64_t worker_info_clients(void *arg, uint64_t mine);

@@ -88,4 +88,8 @@ static void wake_emptiest(void *arg)
         (void)link_set_send(w->links, w->view.self, emptiest, &(struct msg){.kind = MSG_PING});
 }
 
-const struct clients_balancer worker_balancer = {wake_emptiest, find_busy_leader};
+void worker_balance_open(struct worker *w)
+{
+    w->engine.wake_emptiest = wake_emptiest;
+    w->engine.find_busy_leader = find_busy_leader;
+}

@@ -1,10 +1,10 @@
-/* Which workers of the node should take new connections (struct clients_balancer). */
+/* Which workers of the node should take new connections. */
 #ifndef CLOCKWISE_WORKERS_WORKER_BALANCE_H
 #define CLOCKWISE_WORKERS_WORKER_BALANCE_H
 
-#include "workers/client/clients.h"
+#include "workers/worker.h"
 
-/* Its functions take a struct worker, and read the counters of all workers. */
-extern const struct clients_balancer worker_balancer;
+/* Set the engine's wake_emptiest and find_busy_leader. They read the counters of all workers. */
+void worker_balance_open(struct worker *w);
 
 #endif

@@ -51,7 +51,7 @@ static bool note_idle(struct worker *w, uint64_t written)
  * what it will need again. */
 static void trim_heap(struct worker *w, uint64_t allocated, uint64_t limit, uint64_t written)
 {
-    struct group_set *set = group_host_set(w);
+    struct group_set *set = w->engine.group_set;
     uint64_t peak = w->buffers.peak_bytes = max_u64(w->buffers.peak_bytes, allocated);
     uint64_t busy_ms = group_set_busy_until_ms(set);
     bool after_large_request =

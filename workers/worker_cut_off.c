@@ -63,10 +63,10 @@ static bool is_beyond_cut(struct worker *w, struct group_id group)
     }
     if (silent == 0 || 2 * exited >= count)
         return false;
-    uint16_t leader = w->engine.leader(w, group);
+    uint16_t leader = group_set_leader(w->engine.group_set, group);
 
-    return leader == RING_NO_OWNER ||
-           (is_cut_off_from(w, leader) && !w->engine.probe_leader(w, group).active);
+    return leader == RING_NO_OWNER || (is_cut_off_from(w, leader) &&
+                                       !group_set_probe_leader(w->engine.group_set, group).active);
 }
 
 /* Returns whether the condition has held in CHECKS checks in a row. */

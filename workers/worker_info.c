@@ -168,6 +168,14 @@ void worker_info_fill(void *arg, struct worker_info *info)
     }
 }
 
+void worker_info_replica(void *arg, struct group_id group, struct group_status *out)
+{
+    const struct worker *w = arg;
+    uint16_t owner = group_worker_of(group, w->workers);
+
+    worker_seg_group(owner == w->index ? &w->seg : &w->sibling[owner], group, out);
+}
+
 void worker_info_traffic(void *arg, uint32_t database, struct traffic *sum)
 {
     const struct worker *w = arg;

@@ -175,7 +175,6 @@ bool worker_turn_ring(struct worker *w)
     tls_context_raise_protocol(w->peer_tls, w->view.protocol_min);
     link_set_set_view(w->links, &w->view);
     listing_update(w->clients);
-    w->engine.has_newer_view = has_newer_view;
     clients_set_gates(w->clients, w->view.gates);
     if (other && (first || !vnode_host_make(w, &w->view, false)))
         vnode_host_open_all(w);
@@ -472,6 +471,7 @@ static void on_slow_turn(void *arg)
 
 int worker_turn_start(struct worker *w)
 {
+    w->engine.has_newer_view = has_newer_view;
     w->on_vnodes_made = worker_turn_made;
     w->on_missed_writes = worker_turn_missed;
     refresh_clock(w);

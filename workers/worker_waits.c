@@ -43,7 +43,7 @@ bool worker_waits_sample(struct worker *w, uint64_t period_us)
         return false;
     count_connections(w, waits);
     coord_waits_count(w->coord, &waits[0]);
-    group_dispatch_count_waits(group_host_set(w), waits);
+    group_dispatch_count_waits(w->engine.group_set, waits);
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         for (int cause = 0; cause < WAIT_CAUSES; cause++) {
             if (waits[db].on[cause] == 0)

@@ -28,6 +28,13 @@ static const char *const scripts[] = {
     "return redis.pcall(unpack(cjson.decode(ARGV[1])))",
 };
 
+/* There is no group set. scripts/fuzz.mk links this in place of the real function. */
+void __wrap_group_set_expect_pause(struct group_set *s); /* NOLINT(bugprone-reserved-identifier) */
+void __wrap_group_set_expect_pause(struct group_set *s)  /* NOLINT(bugprone-reserved-identifier) */
+{
+    (void)s;
+}
+
 /* Each input gets its own, because the leak checker cannot read the guard page of a runner's stack. */
 static struct script_runner *new_runner(void)
 {

@@ -84,7 +84,7 @@ static void send_to_member(struct call *call, struct pending *p, uint16_t member
 static void send_to_group(struct call *call, struct pending *p, uint32_t database)
 {
     const struct engine *e = call->engine;
-    uint16_t members[LIMIT_REPLICAS], leader = e->leader(e->arg, group_of(database));
+    uint16_t members[LIMIT_REPLICAS], leader = group_set_leader(e->group_set, group_of(database));
     uint32_t count = group_place(e->view, e->index, group_of(database), members);
 
     if (leader != RING_NO_OWNER)
@@ -124,8 +124,8 @@ static bool can_reach_scripts(const struct call *call)
 {
     const struct engine *e = call->engine;
 
-    return e->request_script_control != NULL && e->index != NULL &&
-           engine_groups(e).founding != 0 && call->conn->transaction.state == TRANSACTION_NONE;
+    return e->index != NULL && engine_groups(e).founding != 0 &&
+           call->conn->transaction.state == TRANSACTION_NONE;
 }
 
 static enum call_result send_to_databases(struct call *call, pending_finish_fn *finish)

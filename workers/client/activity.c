@@ -32,7 +32,7 @@ uint32_t activity_slow_count(const struct activity *a)
 
 struct activity_slow *activity_slow_add(struct activity *a)
 {
-    const struct activity_slow s = {.id = a->slow_id++};
+    const struct activity_slow s = {0};
 
     ASSERT(a->slow_max > 0);
     if (buf_append(&a->slow, &s, sizeof s) != 0)

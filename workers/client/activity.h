@@ -57,8 +57,7 @@ struct activity {
     int64_t slow_us;   /* slowlog-log-slower-than; negative: nothing is kept */
     int64_t slow_max;  /* slowlog-max-len */
     uint32_t spike_ms; /* latency-monitor-threshold; 0: nothing is kept */
-    uint64_t slow_id;
-    struct buf slow; /* of struct activity_slow, oldest first */
+    struct buf slow;   /* of struct activity_slow, oldest first */
     struct activity_spikes spikes[ACTIVITY_EVENTS];
     struct activity_command commands[ACTIVITY_COMMANDS];
     struct activity_error errors[ACTIVITY_ERRORS]; /* the first with count 0 ends them */

@@ -70,7 +70,8 @@ static void report(void *clients)
         bool reports = oldest != NULL && e->now_us >= oldest->backlog.since_us + TICK_US;
 
         if (reports || b->reported[database])
-            e->backlog(e->arg, database, reports ? oldest->backlog.since_us / 1000 : 0);
+            group_set_backlog(e->group_set, database,
+                              reports ? oldest->backlog.since_us / 1000 : 0);
         b->reported[database] = reports;
         if (oldest != NULL && !b->timer.armed)
             loop_arm(c->loop, &b->timer, loop_now_us(c->loop) + TICK_US, report, c);
@@ -81,7 +82,7 @@ void backlog_add(struct conn *conn)
 {
     struct clients *c = conn->clients;
 
-    if (conn->backlog.list != NULL || c->engine->backlog == NULL || !database_is_linearizable(conn))
+    if (conn->backlog.list != NULL || !database_is_linearizable(conn))
         return;
     conn->backlog.list = &c->backlog.lists[conn->database];
     conn->backlog.since_us = c->engine->now_us;

@@ -45,7 +45,7 @@ void call_note_unsupported(const struct conn *conn, uint32_t kind, const char *t
     ASSERT(kind < LIMIT_REFUSAL_KINDS);
     c->stats.refused++;
     c->stats.refused_us = e->now_us;
-    if (e->first_refusal != NULL && e->first_refusal(e->arg, kind))
+    if (e->first_refusal(e->arg, kind))
         log_warn("refused a command of client %s in database %u, and logs no more of this "
                  "command (see refused_commands in INFO): %s",
                  conn->peer, conn->database, text);
@@ -166,8 +166,7 @@ bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answ
     call->begun = true;
     command_begun_in_place(call, &p);
     p.started_us = read_batch_started_us(conn);
-    if (e->answered != NULL)
-        e->answered(e->arg, false, e->now_us - p.started_us);
+    e->answered(e->arg, false, e->now_us - p.started_us);
     answer(&p, 0, &reply, conn_out(conn));
     command_ended(conn, &p, call->clients->stats.command_errors != errors);
     return true;

@@ -39,8 +39,7 @@ static void note_slow(struct clients *c, const struct conn *conn, const struct p
 
     if (s == NULL)
         return;
-    if (c->engine->slow_serial != NULL)
-        s->id = atomic_fetch_add(c->engine->slow_serial, 1);
+    s->id = atomic_fetch_add(c->engine->slow_serial, 1);
     s->wall_s = c->engine->wall_ms / 1000;
     s->usec = usec;
     s->command = p->command;
@@ -90,8 +89,7 @@ static void note_end(struct conn *conn, const struct pending *p, bool failed)
         activity_note(a, p->command, usec, a->commands[p->command].sample_ns);
     if (failed)
         a->commands[p->command].failed++;
-    if (c->engine->traffic != NULL)
-        note_traffic(&c->engine->traffic[p->database], p, usec, failed);
+    note_traffic(&c->engine->traffic[p->database], p, usec, failed);
     if (a->spike_ms > 0)
         activity_spike(a, ACTIVITY_EVENT_COMMAND, c->engine->wall_ms, usec);
 }

@@ -43,16 +43,8 @@ enum clients_port {
 
 #define CLIENTS_NO_WORKER UINT16_MAX
 
-/* Both are called with engine->arg. */
-struct clients_balancer {
-    void (*wake_emptiest)(void *arg); /* the worker with the fewest clients */
-    /* The worker that executes most of the node's commands and should get no new clients, or CLIENTS_NO_WORKER. */
-    uint16_t (*find_busy_leader)(void *arg);
-};
-
 struct acl_store;
 struct conn;
-struct read_batch_gets;
 
 struct conn_list {
     struct conn *first, *last;
@@ -122,8 +114,6 @@ struct clients {
     uint64_t last_batch;        /* the ID of the latest batch of reads */
     uint32_t batched_reads;     /* in the connections' batches */
     struct read_shares *shares; /* NULL until this worker serves one */
-    /* database_send_gets(). May be NULL: linearizable databases get no batches. */
-    bool (*send_gets)(struct conn *conn, const struct read_batch_gets *gets);
 
     struct acl acl;              /* the users as this worker knows them */
     struct acl_store *acl_store; /* where they come from; may be NULL */
@@ -152,10 +142,7 @@ struct clients {
     uint32_t listener_count;
     uint64_t capacity;    /* connections for which this worker has descriptors */
     uint32_t revocations; /* see clients_revocations_pending() */
-    /* Is another worker of the node below its capacity? Called with engine->arg; may be NULL. */
-    bool (*room_elsewhere)(void *arg);
-    bool yielding; /* full, or a busy leader: other workers accept on the shared listeners */
-    const struct clients_balancer *balancer; /* may be NULL: connections are not balanced */
+    bool yielding;        /* full, or a busy leader: other workers accept on the shared listeners */
     struct loop_timer
         balance; /* armed while the others accept, because this one has more than its share */
     uint64_t no_balance_until_us;
@@ -164,7 +151,6 @@ struct clients {
     uint32_t cluster_clients; /* connections to worker ports */
     struct listing listing;
 
-    uint64_t next_id;
     struct conn *buckets[CLIENTS_BUCKETS];
     struct conn_list active;    /* by last activity, newest last */
     struct conn_list idle;      /* silent for long: they hold no memory; also by last activity */
@@ -182,14 +168,12 @@ struct clients {
     uint64_t
         probed_us[LIMIT_DATABASES]; /* when a timeout last made this worker look for all leaders */
 
-    /* Connections whose long request waits for engine->may_cross(), and a bit for each line that may not be empty. */
+    /* Connections whose long request waits for group_set_may_cross(), and a bit for each line that may not be empty. */
     struct conn_list crossing[LIMIT_DATABASES];
     uint32_t crossing_lines;
 
-    size_t input_bytes;  /* memory that the connections hold for commands */
-    size_t output_bytes; /* and for replies */
-    /* output_bytes of the node's other workers, called with engine->arg; may be NULL. */
-    uint64_t (*other_workers_output)(void *arg);
+    size_t input_bytes;     /* memory that the connections hold for commands */
+    size_t output_bytes;    /* and for replies */
     struct conn *favoured;  /* may take memory beyond the limit of all, or NULL */
     uint64_t tls_logged_us; /* when a failed handshake was last named in the log */
     bool pressure;          /* as the engine said at the start of this turn */
@@ -209,7 +193,7 @@ struct clients {
 };
 
 /* The engine's answer to a token. Unknown tokens are ignored. May be called from within
- * engine->put() and get(). */
+ * the function that has got the token. */
 void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer);
 
 /* NULL until the group has had a request. */

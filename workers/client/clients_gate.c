@@ -69,7 +69,7 @@ void clients_set_gates(struct clients *c, const struct ring_gate gates[RING_GATE
 
 bool clients_await_gates(struct clients *c, struct conn *conn)
 {
-    if (c->engine->has_newer_view == NULL || !c->engine->has_newer_view(c->engine->arg))
+    if (!c->engine->has_newer_view(c->engine->arg))
         return false;
     c->awaits_gates = conn->postponed = true;
     conn_stall(conn, CONN_PAUSED);

@@ -49,8 +49,7 @@ void clients_pause_with_cluster(struct clients *c, uint64_t ms, bool writes_only
 
 void clients_unpause(struct clients *c)
 {
-    if (c->engine->cluster_pause != NULL)
-        atomic_store(c->engine->cluster_pause, 0);
+    atomic_store(c->engine->cluster_pause, 0);
     end_pause(c);
 }
 

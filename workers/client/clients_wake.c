@@ -23,7 +23,7 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
     }
     pending_prefetch(p->next);
     key_order_ended(c, token);
-    if (c->engine->answered != NULL && (p->read || p->write))
+    if (p->read || p->write)
         c->engine->answered(c->engine->arg, p->write, c->engine->now_us - p->started_us);
     struct conn *conn = p->conn;
     c->answered = true;

@@ -2,6 +2,7 @@
  * out of order. */
 #include "workers/client/conn_impl.h"
 
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "ipc/sockaddr.h"
 
 #include <stdio.h>
@@ -166,6 +167,6 @@ bool conn_cancel_wait(struct conn *conn, enum blocking_end end)
     if (!conn->block.active || conn->block.end != BLOCKING_NOT_CANCELLED)
         return false;
     conn->block.end = end;
-    e->cancel(e->arg, conn->order.group, conn->order.waiter);
+    group_dispatch_cancel(e->group_set, conn->order.group, conn->order.waiter);
     return true;
 }

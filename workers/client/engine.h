@@ -1,5 +1,6 @@
 /* What the client side of a worker (connections and commands) needs from the worker that hosts it.
- * main.c fills one struct engine over coord and store; unit tests fill one over a map. Everything
+ * It holds the two protocols, which handlers call directly, and the calls that go up to the worker. All of
+ * those are set before the first client connects. Unit tests fill one struct engine over a map. Everything
  * is called from the worker's one thread and nothing here blocks. */
 #ifndef CLOCKWISE_WORKERS_ENGINE_H
 #define CLOCKWISE_WORKERS_ENGINE_H
@@ -14,6 +15,7 @@
 #include "core/sentinel/sentinel_choice.h"
 #include "core/sentinel/sentinel_names.h"
 #include "ipc/tls.h"
+#include "shm/counter.h"
 #include "shm/traffic.h"
 #include "workers/client/info.h"
 #include "workers/pubsub/pubsub.h"
@@ -141,6 +143,13 @@ struct engine_scripts {
 struct engine {
     void *arg;
 
+    /* Database 0, unless it is linearizable. Its answers come through key_order_reply(), perhaps before a call returns. */
+    struct coord *coord;
+
+    /* The linearizable databases. They take requests only once there is a view. Their replies come through
+     * clients_group_reply(), never before a call returns. */
+    struct group_set *group_set;
+
     /* The time, refreshed by the owner at the start of each turn of the loop. */
     uint64_t now_us; /* monotonic */
     uint64_t wall_ms;
@@ -169,95 +178,51 @@ struct engine {
 
     struct engine_scripts scripts;
 
-    /* coord_put() and coord_get() with the engine's clock. The answer comes through
-     * clients_reply(clients, token, reply), perhaps before the call returns. -ERR_BUSY: no answer
-     * will come, try again in a later turn; -ERR_UNAVAILABLE: no ring yet. */
-    int (*put)(void *arg, uint64_t token, const struct msg_PUT *put);
-    int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
-    int (*get_after)(void *arg, uint64_t token, const struct msg_GET *get, struct slice context);
-
-    /* group_set_submit(), with the same arguments and errors. Called only while this node is a member of a
-     * ring. The outcome comes through clients_group_reply(), never before this call returns. -ERR_UNAVAILABLE:
-     * the worker cannot reach any group yet, and no reply will come. */
-    int (*submit)(void *arg, struct group_id group, struct group_pipeline *order, uint64_t token,
-                  uint32_t flags, struct slice request);
-
-    /* Likewise group_set_route(), or group_set_route_to() if the shard is `known`; group_set_shard(); group_set_cut(). */
-    int (*route)(void *arg, struct group_id group, bool known, struct group_pipeline *order,
-                 uint64_t token, uint32_t flags, struct slice request);
-    bool (*may_cross)(void *arg, uint32_t database); /* may be NULL */
-    bool (*has_deferred)(void *arg);                 /* may be NULL */
-    int (*shard)(void *arg, uint32_t database, uint8_t bits, enum shard_order order,
-                 uint64_t token);
-    int (*cut)(void *arg, uint32_t database, uint64_t backup, uint64_t token);
-
-    /* group_reader_open(). NULL while the worker has no view. May be NULL: there are no groups. */
-    struct group_reader *(*open_reader)(void *arg, uint64_t since_ms);
-
-    /* group_dispatch_cancel(), for a request that `submit` or `route` has accepted. */
-    void (*cancel)(void *arg, struct group_id group, uint64_t waiter);
-
-    /* group_set_track(). The accesses come through tracking_on_access(). May be NULL: no leader reports them. */
-    void (*track)(void *arg, struct group_id group, enum group_track mode);
-    bool (*track_confirmed)(void *arg, struct group_id group); /* set together with `track` */
-
-    /* group_set_backlog(). May be NULL. */
-    void (*backlog)(void *arg, uint32_t database, uint64_t since_ms);
-
-    /* group_set_expect_pause(). May be NULL. */
-    void (*expect_pause)(void *arg);
-
-    /* group_set_leader(): the member that leads a group, or RING_NO_OWNER. May be NULL: unknown. */
-    uint16_t (*leader)(void *arg, struct group_id group);
-
-    /* group_set_is_cut_off() and group_set_throttle(). Called only in a cluster with several data centres. */
-    bool (*is_cut_off)(void *arg, struct group_id group);
-    void (*throttle)(void *arg, struct group_id group);
-
-    /* group_set_probe_leader(). Called only while this node is a member of a ring. May be NULL: there are no groups. */
-    struct group_leader (*probe_leader)(void *arg, struct group_id group);
-
-    /* The status that this node's replica of a group has last published. May be NULL: there are none. */
+    /* The status that this node's replica of a group has last published. */
     void (*replica)(void *arg, struct group_id group, struct group_status *out);
 
-    /* As coord_next_coordinator() and coord_last_coordinator(). Both may be NULL: it is always the same. */
-    uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
-    uint32_t (*last_coordinator)(void *arg);
-
-    /* As coord_query(). Called only for a paged object that `get` has returned. */
-    int (*query)(void *arg, uint64_t token, const struct object *object, struct slice request);
-
-    /* As coord_check_mergeable(). May be NULL: always 0. */
-    int (*check_mergeable)(void *arg, struct slice key);
-    /* Is `relaxed` set for this key, or with NULL for any key? May be NULL: no. */
+    /* Is `relaxed` set for this key, or with NULL for any key? */
     bool (*is_relaxed)(void *arg, const struct slice *key);
 
-    /* Requests for these keys, at most LIMIT_PREFETCH, are likely to come next. May be NULL. */
+    /* Requests for these keys, at most LIMIT_PREFETCH, are likely to come next. */
     void (*prefetch)(void *arg, const struct slice *keys, uint32_t count);
     void (*prefetch_at)(void *arg, const struct position *positions, uint32_t count);
 
-    /* Send GET_BATCH or GET_BATCH_DONE to another worker of this node. May be NULL: database 0 gets no batches. */
+    /* Send GET_BATCH or GET_BATCH_DONE to another worker of this node. */
     int (*send_batch)(void *arg, uint16_t worker, const struct msg *m);
 
-    /* Does this worker of a member answer, as far as can be told here and now? The ring view says it later.
-     * May be NULL: all do. */
+    /* Does this worker of a member answer, as far as can be told here and now? The ring view says it later. */
     bool (*answers)(void *arg, uint16_t member, uint16_t worker);
 
-    /* Has this member ended, for all to see? May be NULL: none has. */
+    /* Has this member ended, for all to see? */
     bool (*ended)(void *arg, uint16_t member);
 
-    /* What the links show of another node. `probe` asks it for a sign of life. May be NULL: all are active. */
+    /* What the links show of another node. `probe` asks it for a sign of life. */
     enum sentinel_reach (*reach)(void *arg, uint16_t member, bool probe);
 
-    /* This worker has so many clients now; returns how many its siblings have. May be NULL: none. */
+    /* This worker has so many clients now; returns how many its siblings have. */
     uint64_t (*siblings_clients)(void *arg, uint64_t mine);
 
-    /* The counter of connections that the node's workers share; 0 at first. May be NULL: this worker counts from 1. */
+    /* Is another worker of the node below its capacity? */
+    bool (*room_elsewhere)(void *arg);
+
+    /* Wake the worker with the fewest clients. */
+    void (*wake_emptiest)(void *arg);
+
+    /* The worker that executes most of the node's commands and should get no new clients, or CLIENTS_NO_WORKER. */
+    uint16_t (*find_busy_leader)(void *arg);
+
+    /* output_bytes of the clients of the node's other workers. */
+    uint64_t (*other_workers_output)(void *arg);
+
+    struct counter_block *counters; /* this worker's */
+
+    /* The counter of connections that the node's workers share; 0 at first.  */
     _Atomic uint64_t *client_serial;
     /* Likewise for the IDs in the slow log, which count from 0. */
     _Atomic uint64_t *slow_serial;
 
-    /* Is this the node's first refusal of this kind (call.h)? May be NULL: none is. */
+    /* Is this the node's first refusal of this kind (call.h)? */
     bool (*first_refusal)(void *arg, uint32_t kind);
 
     /* Ask a replica of a partition for its keys. The answer comes later, never before the call
@@ -268,18 +233,17 @@ struct engine {
     int (*scan)(void *arg, uint64_t token, const struct engine_scan *scan);
 
     /* Ask a member's worker for the numbers of keys in its in-sync replicas. The answer comes later, and its `object` is as for SCAN
-     * with `counts` (core/proto/msg.def). -ERR_UNAVAILABLE: the worker cannot be reached, or its release is too old; -ERR_BUSY. May be NULL. */
+     * with `counts` (core/proto/msg.def). -ERR_UNAVAILABLE: the worker cannot be reached, or its release is too old; -ERR_BUSY. */
     int (*count)(void *arg, uint64_t token, uint16_t member, uint16_t worker);
 
     /* Have another worker of this node do something among its connections (clients_run()); its text
      * comes later as object. -ERR_UNAVAILABLE: it does not run; -ERR_BUSY. */
     int (*run)(void *arg, uint64_t token, uint16_t worker, struct slice words);
 
-    /* A request for a key has been answered so long after its command was taken up. May be NULL. */
+    /* A request for a key has been answered so long after its command was taken up. */
     void (*answered)(void *arg, bool write, uint64_t us);
 
-    /* This worker's requests by database, and a function that adds those of all workers to *sum. Both may be
-     * NULL. */
+    /* This worker's requests by database, and a function that adds those of all workers to *sum. */
     struct traffic *traffic;
     void (*sum_traffic)(void *arg, uint32_t database, struct traffic *sum);
 
@@ -289,52 +253,45 @@ struct engine {
     /* Fill what the client side does not know. *info comes zeroed but for `clients`. */
     void (*info)(void *arg, struct worker_info *info);
 
-    /* Update the shared counters of this worker's clients, which other workers add to INFO. May be NULL. */
+    /* Update the shared counters of this worker's clients, which other workers add to INFO. */
     void (*publish_clients)(void *arg);
 
-    /* How many replicas a key is to have, by its rule. May be NULL: as many as its partition. */
-    uint8_t (*replicas)(void *arg, struct slice key);
     /* Ask the worker of a member that owns the key's partition there what it holds of it; this worker
      * may be the one. The answer may come before the call returns, and comes soon in any case: object:
      * a struct engine_shown, unaligned; context: its context as text. -ERR_UNAVAILABLE: it cannot be
-     * reached; -ERR_BUSY. May be NULL. */
+     * reached; -ERR_BUSY. */
     int (*show)(void *arg, uint64_t token, uint16_t member, struct slice key);
 
-    /* Have a member's worker call control_script(). The answer may come before the call returns. Its status
-     * is -ERR_NOTFOUND if no script was running. Errors as of `show`. May be NULL. */
+    /* Have a member's worker call group_host_control_script(). The answer may come before the call returns. Its status
+     * is -ERR_NOTFOUND if no script was running. Errors as of `show`. */
     int (*request_script_control)(void *arg, uint64_t token, uint16_t member, uint16_t worker,
                                   uint32_t database, enum engine_script_action action);
 
-    /* Stop and undo the scripts that this worker runs for a database, or describe a function: its milliseconds as a varint, its
-     * command after its length, and its name. False if there is none. */
-    bool (*control_script)(void *arg, uint32_t database, enum engine_script_action action,
-                           struct buf *function);
-
     /* Have every worker of the cluster begin or end a pause. The answer comes in a later turn. Unless its status is 0, `object`
-     * is the error reply. -ERR_BUSY: another one is in progress. Called only while this node is a member of a ring. May be NULL. */
+     * is the error reply. -ERR_BUSY: another one is in progress. Called only while this node is a member of a ring. */
     int (*pause_cluster)(void *arg, uint64_t token, const struct engine_pause *pause);
 
-    /* Has gossipd published a view after `view`? May be NULL. */
+    /* Has gossipd published a view after `view`? */
     bool (*has_newer_view)(void *arg);
 
-    /* `pause` of shm/board.h, which outlives this worker. May be NULL. */
+    /* `pause` of shm/board.h, which outlives this worker. */
     _Atomic uint64_t *cluster_pause;
 
-    /* The verdict of /readyz for database 0, and that of /readyz/DB for any other. May be NULL: always ready. */
+    /* The verdict of /readyz for database 0, and that of /readyz/DB for any other. */
     enum engine_readiness (*readiness)(void *arg, uint32_t database);
     bool opening; /* see clients_hold_for_start() */
 
     /* Ask gossipd on behalf of an administrator (workers/admin.h). The answer comes through
-     * clients_reply(), in a later turn, as `object`. Errors as of admin_ask(). May be NULL. */
+     * clients_reply(), in a later turn, as `object`. Errors as of admin_ask(). */
     int (*admin)(void *arg, uint64_t token, struct slice request);
 
     /* Change configuration keys of this worker until it starts again: all or none. dry: only say whether
      * it could be done. -ERR_NOTFOUND, -ERR_DENIED (it needs a restart, or another process would have to
-     * know), -ERR_INVAL with a reason; *bad is then the pair at fault. May be NULL. */
+     * know), -ERR_INVAL with a reason; *bad is then the pair at fault. */
     int (*config_set)(void *arg, const struct engine_setting *pairs, uint32_t count, bool dry,
                       uint32_t *bad, char why[ENGINE_WHY]);
 
-    /* Report on the compaction of this worker's files. start: ask for it first. May be NULL. */
+    /* Report on the compaction of this worker's files. start: ask for it first. */
     void (*compact)(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
 
     /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. */

@@ -8,9 +8,7 @@ static enum engine_readiness readiness_of(const struct conn *conn)
 {
     const struct engine *e = conn->clients->engine;
 
-    return conn->port == CLIENTS_FRONT && e->readiness != NULL
-               ? e->readiness(e->arg, conn->database)
-               : ENGINE_READY;
+    return conn->port == CLIENTS_FRONT ? e->readiness(e->arg, conn->database) : ENGINE_READY;
 }
 
 bool health_check_fails(const struct conn *conn)

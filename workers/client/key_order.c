@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/available/coord/coord_query.h"
 #include "workers/client/call.h"
 #include "workers/client/conn_impl.h"
 #include "workers/client/key_order_impl.h"
@@ -78,16 +79,16 @@ static bool is_free_for(const struct engine *e, const struct key_use *use,
     if (put == NULL)
         return !use->writing;
     return use->writing && use->coordinator != COORD_UNORDERED &&
-           (e->next_coordinator == NULL || e->next_coordinator(e->arg, put) == use->coordinator);
+           coord_next_coordinator(e->coord, put) == use->coordinator;
 }
 
 static int give_put(struct engine *e, struct key_use *use, uint64_t token,
                     const struct msg_PUT *put)
 {
-    int rc = e->put(e->arg, token, put);
+    int rc = coord_put(e->coord, token, put, e->now_us, e->wall_ms);
 
-    if (rc == 0 && e->last_coordinator != NULL)
-        use->coordinator = e->last_coordinator(e->arg);
+    if (rc == 0)
+        use->coordinator = coord_last_coordinator(e->coord);
     return rc;
 }
 
@@ -201,7 +202,7 @@ int key_order_get(const struct call *call, struct pending *p, uint64_t token,
 
     if (use->first == NULL && is_free_for(e, use, NULL)) {
         begin(&conn->clients->order, use, token, false);
-        return e->get(e->arg, token, get);
+        return coord_get(e->coord, token, get, e->now_us, e->wall_ms);
     }
     struct slice request = update_batch_encode(call, use, p);
     struct key_wait *w = wait_behind(conn, use, p, token, get->key.len + request.len);
@@ -224,7 +225,7 @@ int key_order_get_after(struct conn *conn, uint64_t token, const struct msg_GET 
     if (use->first != NULL || !is_free_for(e, use, NULL))
         return -ERR_AGAIN;
     begin(&conn->clients->order, use, token, false);
-    return e->get_after(e->arg, token, get, context);
+    return coord_get_after(e->coord, token, get, context, e->now_us, e->wall_ms);
 }
 
 static int keep_put(const struct call *call, struct key_use *use, struct pending *p, uint64_t token,
@@ -400,9 +401,12 @@ static int ask(struct clients *c, struct key_use *use, const struct key_wait *w)
     if (w->is_query) {
         int rc = object_open(&c->object, w->query.object);
 
-        return rc != 0 ? rc : e->query(e->arg, w->token, &c->object, w->query.request);
+        return rc != 0 ? rc
+                       : coord_query(e->coord, w->token, &c->object, w->query.request, e->now_us,
+                                     e->wall_ms);
     }
-    return w->write ? give_put(e, use, w->token, &w->put) : e->get(e->arg, w->token, &w->get);
+    return w->write ? give_put(e, use, w->token, &w->put)
+                    : coord_get(e->coord, w->token, &w->get, e->now_us, e->wall_ms);
 }
 
 /* Its answer may come at once, and p is gone then. */

@@ -313,8 +313,8 @@ static bool certain(const struct engine *e, const struct lane *lane, struct slic
 {
     uint32_t heard = lane->told.heard;
 
-    if (who != heard && e->replicas != NULL)
-        heard &= (1u << e->replicas(e->arg, key)) - 1;
+    if (who != heard)
+        heard &= (1u << coord_replicas(e->coord, key)) - 1;
     return heard != 0 && (who & heard) == heard;
 }
 
@@ -330,7 +330,7 @@ static void read_key(struct pending *p, struct key_walk *walk, struct lane *lane
     }
     uint64_t token = begin(p, walk, lane, PART_READ + lane->read);
     lane->reads[lane->read++] = key;
-    int rc = e->get(e->arg, token, &get);
+    int rc = coord_get(e->coord, token, &get, e->now_us, e->wall_ms);
     if (rc == 0)
         return;
     take_back(p, lane, token);
@@ -494,7 +494,7 @@ bool key_walk_delete(struct pending *p, struct key_walk *walk, struct slice key)
     if (pending_room(&p->conn->clients->pending)) {
         uint64_t token = begin(p, walk, lane, PART_DELETE);
 
-        rc = e->put(e->arg, token, &put);
+        rc = coord_put(e->coord, token, &put, e->now_us, e->wall_ms);
         if (rc != 0)
             take_back(p, lane, token);
     }
@@ -522,7 +522,7 @@ static void begin_counting(struct key_walk *walk, const struct pending *p)
 {
     const struct engine *e = engine_of(p);
 
-    if (walk->setup.counts && e->count != NULL && e->index != NULL)
+    if (walk->setup.counts && e->index != NULL)
         walk->count = key_count_new(e->index->partitions);
     walk->counting = walk->count != NULL;
     for (uint32_t i = 0; walk->counting && i < e->index->partitions; i++)

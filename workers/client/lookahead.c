@@ -30,7 +30,7 @@ size_t lookahead_add(struct lookahead *l, struct slice input)
 
 void lookahead_prefetch(struct lookahead *l, const struct engine *engine)
 {
-    if (l->count > 0 && engine->prefetch != NULL)
+    if (l->count > 0)
         engine->prefetch(engine->arg, l->keys, l->count);
     l->commands = l->count = 0;
     l->name = slice_of(NULL, 0);

@@ -181,7 +181,7 @@ static void tell(struct clients *c, uint16_t worker, const char *op, uint64_t id
     struct buf list;
     char text[24];
 
-    if (e->run == NULL || worker == e->worker || worker >= e->workers)
+    if (worker == e->worker || worker >= e->workers)
         return;
     snprintf(text, sizeof text, "%llu", (ull)id);
     buf_init(&list, 2 * LINES_MAX);

@@ -6,6 +6,7 @@
 #include "ipc/resp_split.h"
 #include "workers/client/call.h"
 #include "workers/client/read_share.h"
+#include "workers/database/database.h"
 
 #include <stdlib.h>
 
@@ -70,8 +71,7 @@ static bool may_begin(const struct conn *conn)
     const struct clients *c = conn->clients;
     const struct engine *e = c->engine;
 
-    return conn->in_flight == 0 &&
-           (database_is_linearizable(conn) ? c->send_gets != NULL : e->send_batch != NULL) &&
+    return conn->in_flight == 0 && (e->workers > 1 || database_is_linearizable(conn)) &&
            conn->port == CLIENTS_FRONT && conn->transaction.state == TRANSACTION_NONE &&
            e->now_us >= conn->no_batch_until_us &&
            c->batched_reads + READ_BATCH_KEYS <= READ_BATCH_IN_FLIGHT && !c->pausing &&
@@ -98,7 +98,7 @@ static bool has_local_replica(const struct engine *e, uint32_t partition, struct
 
     for (uint8_t i = 0; i < walk->primaries; i++)
         if (walk->member[i] == e->view->self)
-            return i == 0 || e->replicas == NULL || i < e->replicas(e->arg, key);
+            return i == 0 || i < coord_replicas(e->coord, key);
     return false;
 }
 
@@ -210,7 +210,7 @@ static void send_to_leader(struct conn *conn, const struct read_run *run, uint16
     for (uint16_t i = first; i != NO_READ; i = b->reads[i].next)
         gets.argv[gets.argc++] = run->keys[i];
     b->awaited++;
-    if (!conn->clients->send_gets(conn, &gets))
+    if (!database_send_gets(conn, &gets))
         b->awaited--;
 }
 

@@ -109,7 +109,7 @@ static void start_read(struct clients *c, struct read_share *share, uint16_t ind
     memcpy(&get.position_high, position->b + sizeof get.position_low, sizeof get.position_high);
     share->awaited++;
     c->shares->reads++;
-    int rc = c->engine->get(c->engine->arg, token, &get);
+    int rc = coord_get(c->engine->coord, token, &get, c->engine->now_us, c->engine->wall_ms);
 
     if (rc != 0)
         read_share_answer(c, token, &(struct coord_reply){.status = rc});
@@ -127,8 +127,7 @@ static void start_reads(struct clients *c, struct read_share *share, struct slic
         ASSERT(varint_take(rest, &indexes[count]) && varint_take_string(rest, &keys[count]));
         positions[count] = position_of(keys[count]);
     }
-    if (c->engine->prefetch_at != NULL)
-        c->engine->prefetch_at(c->engine->arg, positions, count);
+    c->engine->prefetch_at(c->engine->arg, positions, count);
     for (uint32_t i = 0; i < count && share->room > 0; i++)
         start_read(c, share, (uint16_t)indexes[i], keys[i], &positions[i]);
 }

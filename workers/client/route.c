@@ -11,8 +11,7 @@ bool route_is_up(const struct engine *e, uint16_t member)
 {
     if (member == e->view->self)
         return !e->leaving;
-    return e->view->members[member].state <= MEMBER_SUSPECT &&
-           (e->ended == NULL || !e->ended(e->arg, member));
+    return e->view->members[member].state <= MEMBER_SUSPECT && !e->ended(e->arg, member);
 }
 
 static uint32_t partition_of(const struct engine *e, uint16_t slot)
@@ -70,8 +69,7 @@ uint16_t route_master_of(const struct engine *e, struct group_id group)
     struct group_status replica = {0};
     uint16_t members[LIMIT_REPLICAS];
 
-    if (e->replica != NULL)
-        e->replica(e->arg, group, &replica);
+    e->replica(e->arg, group, &replica);
     uint16_t leader = ring_find(e->view, &replica.leader);
 
     if (can_serve(e, leader))
@@ -82,8 +80,8 @@ uint16_t route_master_of(const struct engine *e, struct group_id group)
     if (count == 0 || datacenter_is_remote(e->view, members[0]))
         count = group_place_locally(e->view, e->index, group, members);
     else if ((!can_serve(e, members[0]) || e->view->members[members[0]].degraded != DEGRADED_NO) &&
-             e->probe_leader != NULL && group_exists(&e->view->groups, group_database(group)) &&
-             can_serve(e, leader = e->probe_leader(e->arg, group).member))
+             group_exists(&e->view->groups, group_database(group)) &&
+             can_serve(e, leader = group_set_probe_leader(e->group_set, group).member))
         return leader;
     for (uint32_t i = 0; i < count; i++)
         if (can_serve(e, members[i]))
@@ -141,7 +139,7 @@ static bool serves_reads(const struct call *call, uint16_t slot)
 /* A client that comes here because another worker has died is not sent back to it. */
 static bool answers(const struct engine *e, uint16_t member, uint16_t worker)
 {
-    return e->answers == NULL || e->answers(e->arg, member, worker);
+    return e->answers(e->arg, member, worker);
 }
 
 /* Another replica of the slot that answers. */

@@ -64,8 +64,7 @@ uint32_t sentinel_database_of(const struct engine *e, const struct sentinel_name
 
 static enum sentinel_reach reach_of(const struct engine *e, uint16_t member, bool probe)
 {
-    return member == e->view->self || e->reach == NULL ? SENTINEL_ACTIVE
-                                                       : e->reach(e->arg, member, probe);
+    return member == e->view->self ? SENTINEL_ACTIVE : e->reach(e->arg, member, probe);
 }
 
 bool sentinel_is_up(const struct engine *e, uint16_t member)
@@ -78,8 +77,7 @@ static void gather(const struct engine *e, uint32_t database, struct sentinel_ma
 {
     struct group_id group = group_of(database);
     uint16_t local[LIMIT_REPLICAS];
-    bool has_group = e->probe_leader != NULL && e->view->groups.founding != 0 &&
-                     group_exists(&e->view->groups, database);
+    bool has_group = e->view->groups.founding != 0 && group_exists(&e->view->groups, database);
 
     *f = (struct sentinel_facts){
         .view = e->view,
@@ -88,7 +86,7 @@ static void gather(const struct engine *e, uint32_t database, struct sentinel_ma
         .unconfirmed_ms = m->unconfirmed_us != 0 ? (e->now_us - m->unconfirmed_us) / 1000 : 0,
     };
     if (has_group) {
-        struct group_leader leader = e->probe_leader(e->arg, group);
+        struct group_leader leader = group_set_probe_leader(e->group_set, group);
 
         f->leader = leader.member;
         f->leader_active = leader.active;

@@ -56,7 +56,7 @@ static void ask_siblings(struct call *call, struct pending *p, struct slice word
     for (uint16_t i = 0; i < e->workers; i++) {
         uint32_t part = i;
 
-        if (i == e->worker || e->run == NULL)
+        if (i == e->worker)
             continue;
         if (!pending_room(&call->clients->pending)) {
             call_part_failed(p, &(struct coord_reply){.status = -ERR_BUSY});

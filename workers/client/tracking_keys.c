@@ -332,8 +332,7 @@ void tracking_tick(struct clients *c)
 
     if (c->tracking.client_count == 0)
         return;
-    if (c->other_workers_output != NULL)
-        c->tracking.other_output_bytes = c->other_workers_output(c->engine->arg);
+    c->tracking.other_output_bytes = c->engine->other_workers_output(c->engine->arg);
     tracking_leaders_update(c); /* the node may have joined a cluster since */
     bool confirmed = tracking_leaders_confirmed(c);
 

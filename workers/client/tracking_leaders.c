@@ -8,7 +8,7 @@
 
 bool tracking_leaders_report(const struct engine *e)
 {
-    return e->track != NULL && e->view != NULL && e->view->epoch != 0;
+    return e->view != NULL && e->view->epoch != 0;
 }
 
 /* A leader's filter has only the names that were read in its own database. Every mode reports flushes. */
@@ -30,14 +30,14 @@ void tracking_leaders_update(struct clients *c)
 {
     const struct engine *e = c->engine;
 
-    for (uint32_t database = 0; e->track != NULL && database < LIMIT_DATABASES; database++) {
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
         enum group_track mode = mode_of(c, database);
 
         if (mode == c->tracking.modes[database])
             continue;
         c->tracking.modes[database] = mode;
         for (uint32_t shard = 0; shard < engine_shards(e, database); shard++)
-            e->track(e->arg, group_of_shard(database, shard), mode);
+            group_set_track(e->group_set, group_of_shard(database, shard), mode);
     }
 }
 
@@ -49,7 +49,7 @@ bool tracking_leaders_confirmed(const struct clients *c)
         if (c->tracking.modes[database] == GROUP_TRACK_OFF)
             continue;
         for (uint32_t shard = 0; shard < engine_shards(e, database); shard++)
-            if (!e->track_confirmed(e->arg, group_of_shard(database, shard)))
+            if (!group_set_track_confirmed(e->group_set, group_of_shard(database, shard)))
                 return false;
     }
     return true;

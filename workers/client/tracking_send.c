@@ -173,7 +173,7 @@ static int send_to_worker(const struct engine *e, uint64_t token, uint64_t targe
                           struct slice invalidations)
 {
     struct buf words = {0};
-    int rc = e->run != NULL ? packed_add(&words, slice_str("invalidate")) : -ERR_UNAVAILABLE;
+    int rc = packed_add(&words, slice_str("invalidate"));
 
     rc = rc != 0 ? rc : packed_add(&words, slice_str("0"));
     rc = rc != 0 ? rc : packed_add(&words, slice_of(&target, sizeof target));

@@ -122,7 +122,7 @@ int update_batch_send(struct clients *c, struct key_use *use)
     use->running = 1;
     use->writing = true;
     use->coordinator = COORD_UNORDERED;
-    int rc = e->put(e->arg, token, &put);
+    int rc = coord_put(e->coord, token, &put, e->now_us, e->wall_ms);
 
     if (rc == -ERR_BUSY) {
         dissolve(use);

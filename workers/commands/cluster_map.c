@@ -70,8 +70,7 @@ bool cluster_map_shard(const struct engine *e, bool with_self, struct cluster_sh
         route_has_shards(e))
         return false;
     shard->count = 0;
-    if (e->leader != NULL)
-        add_if_up(e, shard, e->leader(e->arg, group_of(0)));
+    add_if_up(e, shard, group_set_leader(e->group_set, group_of(0)));
     uint32_t count = group_place_leader_first(e->view, e->index, group_of(0), members);
     for (uint32_t i = 0; i < count; i++)
         add_if_up(e, shard, members[i]);

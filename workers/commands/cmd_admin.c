@@ -10,8 +10,6 @@ enum call_result cmd_admin_send(struct call *call, struct slice words, pending_a
 {
     const struct engine *e = call->engine;
 
-    if (e->admin == NULL)
-        return call_error(call, "ERR this worker has no gossipd");
     uint64_t token = call_wait(call, answer);
     int rc = e->admin(e->arg, token, words);
 

@@ -283,8 +283,7 @@ static bool covers_cluster(const struct call *call)
 {
     const struct engine *e = call->engine;
 
-    return call->conn->awaits_pause ||
-           (e->conf.pauses_cluster && e->pause_cluster != NULL && engine_has_ring(e));
+    return call->conn->awaits_pause || (e->conf.pauses_cluster && engine_has_ring(e));
 }
 
 /* p->parts gets the error. */

@@ -21,8 +21,7 @@ void spread_compact(struct clients *c, uint64_t asker, struct slice words, struc
     struct slice word;
 
     (void)asker;
-    if (c->engine->compact != NULL)
-        c->engine->compact(c->engine->arg, packed_take(&words, &word), fields);
+    c->engine->compact(c->engine->arg, packed_take(&words, &word), fields);
     resp_raw(text, fields, sizeof fields);
 }
 

@@ -177,8 +177,7 @@ enum call_result cmd_config_get(struct call *call)
     offer_number(&r, "slowlog-log-slower-than", a->slow_us);
     offer_number(&r, "slowlog-max-len", a->slow_max);
     offer_number(&r, "latency-monitor-threshold", a->spike_ms);
-    for (unsigned i = 0; e->config != NULL && e->config(e->arg, i, &name, value, sizeof value);
-         i++) {
+    for (unsigned i = 0; e->config(e->arg, i, &name, value, sizeof value); i++) {
         if (strcmp(name, "secret") != 0 && strcmp(name, "databases") != 0)
             offer(&r, name, value);
         offer_alias(&r, name, value);
@@ -313,8 +312,6 @@ static int apply(struct clients *c, struct setting *pairs, uint32_t count, bool 
     if (used == 0)
         return 0;
     *bad = origin[0];
-    if (c->engine->config_set == NULL)
-        return -ERR_NOTFOUND;
     int rc = c->engine->config_set(c->engine->arg, ours, used, dry, &at, why);
     *bad = origin[at < used ? at : used - 1];
     return rc;

@@ -195,9 +195,9 @@ static void ask(struct call *call, struct pending *p, uint16_t member, struct sl
 {
     const struct engine *e = call->engine;
     uint32_t part = p->issued++;
-    int rc = e->show != NULL ? -ERR_BUSY : -ERR_UNAVAILABLE;
+    int rc = -ERR_BUSY;
 
-    if (e->show != NULL && pending_room(&call->clients->pending)) {
+    if (pending_room(&call->clients->pending)) {
         uint64_t token = pending_request(&call->clients->pending, p, part);
 
         conn_ask(call->conn, p);
@@ -228,7 +228,7 @@ enum call_result cmd_cw_explain(struct call *call)
 
     p->arg[ARG_PLACE] = (int64_t)position_slot(&pos) << 32 | partition;
     p->arg[ARG_EPOCH] = (int64_t)v->epoch;
-    uint32_t primaries = e->replicas != NULL ? e->replicas(e->arg, key) : walk->primaries;
+    uint32_t primaries = coord_replicas(e->coord, key);
     int rc = begin(e, p, walk, partition, primaries);
 
     if (rc != 0)

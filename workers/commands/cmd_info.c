@@ -224,8 +224,7 @@ static void write_database_lines(struct resp_out *out, const struct engine *e,
 
         if (db != 0 && !linearizable)
             continue;
-        if (e->sum_traffic != NULL)
-            e->sum_traffic(e->arg, db, &t);
+        e->sum_traffic(e->arg, db, &t);
         resp_printf(out, "database%u:", db);
         if (linearizable)
             write_linearizable_size(out, e, info, db);
@@ -452,7 +451,7 @@ static bool has_leader(const struct call *call, struct group_id group)
 {
     const struct engine *e = call->engine;
 
-    return e->leader != NULL && e->leader(e->arg, group) != RING_NO_OWNER;
+    return group_set_leader(e->group_set, group) != RING_NO_OWNER;
 }
 
 /* INFO does not wait for a group that is known to have no leader. */

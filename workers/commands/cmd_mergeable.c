@@ -34,9 +34,7 @@ static uint32_t condition_of(const struct call *call)
 
 const char *cmd_mergeable_unavailable(const struct engine *e, struct slice key)
 {
-    int rc = e->check_mergeable != NULL ? e->check_mergeable(e->arg, key) : 0;
-
-    return rc == 0 ? NULL : "mergeable_types is off for this key";
+    return coord_check_mergeable(e->coord, key) == 0 ? NULL : "mergeable_types is off for this key";
 }
 
 const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_SIZE])

@@ -27,8 +27,7 @@ void spread_commandstats(struct clients *c, uint64_t asker, struct slice words,
     (void)asker;
     (void)words;
     /* INFO then shows totals that agree with these figures. */
-    if (c->engine->publish_clients != NULL)
-        c->engine->publish_clients(c->engine->arg);
+    c->engine->publish_clients(c->engine->arg);
     for (uint32_t i = 0; i < command_count(); i++) {
         struct share s = {.command = i, .counts = c->activity.commands[i]};
 
@@ -57,7 +56,7 @@ void spread_stats_reset(struct clients *c, uint64_t asker, struct slice words,
     (void)text;
     c->stats = fresh;
     activity_reset_commands(&c->activity);
-    for (uint32_t db = 0; c->engine->traffic != NULL && db < LIMIT_DATABASES; db++)
+    for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         traffic_reset(&c->engine->traffic[db]);
 }
 

@@ -198,8 +198,7 @@ enum call_result cmd_client_tracking(struct call *call)
     if (run_tracking(call) == CALL_AGAIN)
         return CALL_AGAIN;
     call->conn->tracking.asked = false;
-    if (call->engine->publish_clients != NULL)
-        call->engine->publish_clients(call->engine->arg);
+    call->engine->publish_clients(call->engine->arg);
     return CALL_DONE;
 }
 

@@ -187,7 +187,7 @@ static uint64_t siblings_clients(struct clients *c)
 {
     const struct engine *e = c->engine;
 
-    return e->siblings_clients == NULL ? 0 : e->siblings_clients(e->arg, c->stats.connected);
+    return e->siblings_clients(e->arg, c->stats.connected);
 }
 
 static void turn_away(struct clients *c, int fd)
@@ -210,8 +210,6 @@ static uint64_t next_serial(struct clients *c)
     _Atomic uint64_t *serial = c->engine->client_serial;
     uint64_t unset = 0;
 
-    if (serial == NULL)
-        return ++c->next_id;
     if (atomic_load(serial) == 0)
         atomic_compare_exchange_strong(serial, &unset,
                                        1 + rand_id() % ((UINT64_C(1) << 52) / LIMIT_WORKERS));
@@ -257,7 +255,7 @@ struct conn *clients_adopt(struct clients *c, int fd, enum clients_port port)
 
 static uint16_t busy_leader(const struct clients *c)
 {
-    return c->balancer != NULL ? c->balancer->find_busy_leader(c->engine->arg) : CLIENTS_NO_WORKER;
+    return c->engine->find_busy_leader(c->engine->arg);
 }
 
 static bool exceeds_share(struct clients *c)
@@ -284,14 +282,14 @@ static void balance(struct clients *c)
     uint64_t now_us = loop_now_us(c->loop);
 
     c->yielding |= busy_leader(c) == c->engine->worker;
-    if (c->balancer == NULL || !exceeds_share(c)) {
+    if (!exceeds_share(c)) {
         c->no_balance_until_us = 0;
         return;
     }
     if (now_us < c->no_balance_until_us && now_us + BALANCE_BACKOFF_US >= c->no_balance_until_us)
         return;
     loop_arm(c->loop, &c->balance, now_us + BALANCE_US, balance_due, c);
-    c->balancer->wake_emptiest(c->engine->arg); /* it may have stopped accepting too, and sleep */
+    c->engine->wake_emptiest(c->engine->arg); /* it may have stopped accepting too, and sleep */
 }
 
 static void review_balance(struct clients *c)
@@ -334,7 +332,7 @@ static void update_listeners(struct clients *c)
     bool declines =
         c->stats.connected >= c->capacity || (c->yielding && busy_leader(c) == c->engine->worker);
 
-    c->yielding = declines && c->room_elsewhere != NULL && c->room_elsewhere(c->engine->arg);
+    c->yielding = declines && c->engine->room_elsewhere(c->engine->arg);
     for (uint32_t i = 0; i < c->listener_count; i++) {
         struct clients_listener *l = &c->listeners[i];
 
@@ -431,7 +429,7 @@ static void resume_crossing(struct clients *c, uint32_t database)
     struct conn *conn;
 
     while (!c->turn_over && (conn = line->first) != NULL &&
-           c->engine->may_cross(c->engine->arg, database)) {
+           group_set_may_cross(c->engine->group_set, database)) {
         clients_unstall(conn);
         c->called = conn;
         conn_resume(conn);
@@ -475,10 +473,8 @@ static uint64_t output_allowance(const struct clients *c)
 {
     const struct engine *e = c->engine;
     uint64_t share = e->conf.output_total, total = share * e->workers;
+    uint64_t others = e->other_workers_output(e->arg);
 
-    if (c->other_workers_output == NULL)
-        return share;
-    uint64_t others = c->other_workers_output(e->arg);
     return others + share < total ? total - others : share;
 }
 

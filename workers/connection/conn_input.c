@@ -78,7 +78,7 @@ static void run_one(struct conn *conn, struct slice unread)
     size_t before = conn_unsent(conn);
 
     if (parser->consumed > LIMIT_GROUP_REQUEST)
-        database_expect_pause(conn->clients->engine);
+        group_set_expect_pause(conn->clients->engine->group_set);
     conn->unread = unread;
     conn->redo = command_run(conn, parser->argc, parser->argv) == CALL_AGAIN;
     conn->scripts.command_synced &= conn->redo;

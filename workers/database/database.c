@@ -6,6 +6,7 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_wait.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/group/group_place.h"
 #include "ipc/resp_split.h"
@@ -33,12 +34,6 @@ int database_check(const struct engine *e, uint32_t database)
         return -ERR_UNAVAILABLE;
     /* The database was selected before this node joined a cluster with fewer of them. */
     return group_exists(&groups, database) ? 0 : -ERR_NOTFOUND;
-}
-
-void database_expect_pause(const struct engine *e)
-{
-    if (e->expect_pause != NULL)
-        e->expect_pause(e->arg);
 }
 
 uint8_t database_request_protocol(const struct call *call)
@@ -266,7 +261,7 @@ void database_follow_waiter(const struct clients *c, struct conn *conn, struct s
         conn->order = (struct group_pipeline){
             .group = moved.group, .waiter = moved.waiter, .pipeline_id = conn->order.pipeline_id};
     if (conn == NULL || conn->block.end != BLOCKING_NOT_CANCELLED)
-        c->engine->cancel(c->engine->arg, moved.group, moved.waiter);
+        group_dispatch_cancel(c->engine->group_set, moved.group, moved.waiter);
 }
 
 void clients_group_large_reply(struct clients *c, uint64_t token, struct buf *reply)

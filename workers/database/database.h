@@ -187,9 +187,6 @@ bool database_learn_shards(struct call *call, uint32_t database, uint64_t count,
 /* The steps of FLUSHALL. */
 enum call_result database_flush_all(struct call *call);
 
-/* Call this before work on a request of many megabytes. */
-void database_expect_pause(const struct engine *e);
-
 /* Send a command as one step of the call, which must stall until `answer` has run. That writes no reply. */
 enum call_result database_send_step(const struct call *call, const struct database_target *target,
                                     uint32_t flags, pending_answer_fn *answer, uint32_t argc,
@@ -202,7 +199,7 @@ bool database_send_gets(struct conn *conn, const struct read_batch_gets *gets);
 /* Must the next request for this group wait? The group has a row. */
 bool clients_group_is_full(const struct clients *c, struct group_id group);
 
-/* The outcome of engine->submit() or route(), as group_set_host.reply reports it. It runs no command and submits
+/* The outcome of group_set_submit() or group_set_route(), as group_set_host.reply reports it. It runs no command and submits
  * nothing: commands that waited for it run in a deferred task of the loop. */
 void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply);
 

@@ -38,5 +38,9 @@ bool database_send_gets(struct conn *conn, const struct read_batch_gets *gets)
                                 database_request_protocol(&call) | DATA_REQUEST_AS_GETS, 0);
 
     rc = rc != 0 ? rc : data_request_add_command(&c->request, gets->argc, gets->argv);
-    return database_send(&call, p, conn->database, 0, rc) == CALL_DONE;
+    if (database_send(&call, p, conn->database, 0, rc) != CALL_DONE)
+        return false;
+    /* The counter is of commands, and database_send() has counted the batch as one. */
+    counter_add(c->engine->counters, CTR_group_requests, gets->argc - 2);
+    return true;
 }

@@ -161,8 +161,7 @@ struct group_status database_info_replica(const struct engine *e, const struct w
 
     if (group_shard(group) == 0)
         return local->replicas[group_database(group)];
-    if (e->replica != NULL)
-        e->replica(e->arg, group, &status);
+    e->replica(e->arg, group, &status);
     return status;
 }
 

@@ -40,7 +40,7 @@ static bool may_exceed_share(const struct clients *c, uint32_t database)
     const struct engine *e = c->engine;
 
     return c->database_requests[database] < PENDING_PER_DATABASE / 4 * 3 &&
-           e->has_deferred != NULL && e->has_deferred(e->arg);
+           group_set_has_deferred(e->group_set);
 }
 
 bool clients_group_is_full(const struct clients *c, struct group_id group)
@@ -68,8 +68,8 @@ static bool admit_crossing(struct conn *conn, uint32_t database)
     const struct engine *e = c->engine;
     struct conn_list *line = &c->crossing[database];
 
-    if (buf_len(&c->request) <= SHORT_REQUEST || e->may_cross == NULL ||
-        ((line->first == NULL || c->called == conn) && e->may_cross(e->arg, database)))
+    if (buf_len(&c->request) <= SHORT_REQUEST ||
+        ((line->first == NULL || c->called == conn) && group_set_may_cross(e->group_set, database)))
         return true;
     conn_stall(conn, CONN_GROUP);
     clients_stall(c, conn, line);
@@ -166,9 +166,9 @@ static bool stays_leaderless(const struct call *call, struct group_id group)
     const struct engine *e = call->engine;
     struct clients_group *g = group_table_add(&call->clients->groups, group, sizeof *g);
 
-    if (g == NULL || e->probe_leader == NULL)
+    if (g == NULL)
         return false;
-    if (e->probe_leader(e->arg, group).member != RING_NO_OWNER) {
+    if (group_set_probe_leader(e->group_set, group).member != RING_NO_OWNER) {
         g->leaderless_us = 0;
         return false;
     }
@@ -189,10 +189,10 @@ static bool has_waited_enough(const struct call *call, const struct database_tar
     if (conn->redo && timed_out_us != 0 &&
         e->now_us - timed_out_us < e->conf.timeout_ms * UINT64_C(1000))
         note_timeout(conn, database, timed_out_us);
-    if (!(conn->timed_out & 1u << database) || e->leader == NULL)
+    if (!(conn->timed_out & 1u << database))
         return false;
     if (!t->several && timed_out_us >= conn->timed_out_us &&
-        e->leader(e->arg, t->group) == RING_NO_OWNER)
+        group_set_leader(e->group_set, t->group) == RING_NO_OWNER)
         return true;
     if (engine_shards(e, database) == 1)
         return false;
@@ -216,7 +216,7 @@ static bool has_waited_enough(const struct call *call, const struct database_tar
 
 static bool is_cut_off(const struct engine *e, struct group_id group)
 {
-    return e->view->remote_datacenters > 0 && e->is_cut_off(e->arg, group);
+    return e->view->remote_datacenters > 0 && group_set_is_cut_off(e->group_set, group);
 }
 
 static int submit(struct call *call, const struct pending *p, uint64_t token, uint32_t flags)
@@ -239,9 +239,15 @@ static int submit(struct call *call, const struct pending *p, uint64_t token, ui
         return -ERR_UNAVAILABLE;
     if (is_cut_off(e, t->group) || has_waited_enough(call, t))
         return -ERR_UNAVAILABLE;
-    return t->direct ? e->submit(e->arg, t->group, pipeline, token, flags, request)
-                     : e->route(e->arg, t->group, t->count == 1 && !t->several && !t->writes_any,
-                                pipeline, token, flags, request);
+    if (t->direct)
+        rc = group_set_submit(e->group_set, t->group, pipeline, token, flags, request);
+    else if (t->count == 1 && !t->several && !t->writes_any)
+        rc = group_set_route_to(e->group_set, t->group, pipeline, token, flags, request);
+    else
+        rc = group_set_route(e->group_set, database, pipeline, token, flags, request);
+    if (rc == 0)
+        counter_add(e->counters, CTR_group_requests, 1);
+    return rc;
 }
 
 static void note_write(struct conn_written *written, const struct database_target *t,
@@ -364,7 +370,7 @@ enum call_result database_shard(struct call *call, uint8_t bits, enum shard_orde
     if (rc == 0 && is_cut_off(e, p->group))
         rc = -ERR_UNAVAILABLE;
     return await_reply(call, p, token, GROUP_WRITE,
-                       rc != 0 ? rc : e->shard(e->arg, database, bits, order, token));
+                       rc != 0 ? rc : group_set_shard(e->group_set, database, bits, order, token));
 }
 
 enum call_result database_cut(struct call *call, uint32_t database, uint64_t backup)
@@ -377,7 +383,8 @@ enum call_result database_cut(struct call *call, uint32_t database, uint64_t bac
     uint64_t token = pending_request(&call->clients->pending, p, database);
     int rc = database_check(e, database);
 
-    return await_reply(call, p, token, 0, rc != 0 ? rc : e->cut(e->arg, database, backup, token));
+    return await_reply(call, p, token, 0,
+                       rc != 0 ? rc : group_set_cut(e->group_set, database, backup, token));
 }
 
 enum call_result database_after(struct call *call, const struct group_token *seen)
@@ -447,7 +454,7 @@ void clients_group_reply(struct clients *c, uint64_t token, int status, struct s
     } else if (status >= 0 && p->conn != NULL) {
         note_leader_reply(p, database);
         if (conn_output_needs_throttle(p->conn))
-            c->engine->throttle(c->engine->arg, p->group);
+            group_set_throttle(c->engine->group_set, p->group);
     } else if (status == -ERR_UNAVAILABLE || status == -ERR_UNKNOWN) {
         if (!p->several)
             g->timed_out_us = c->engine->now_us;

@@ -15,8 +15,8 @@ static struct group_reader *reader_of(struct conn *conn)
     const struct engine *e = conn->clients->engine;
     struct conn_session *session = &conn->session;
 
-    if (session->reader != NULL || e->open_reader == NULL ||
-        (session->reader = e->open_reader(e->arg, conn->created_us / 1000)) == NULL)
+    if (session->reader != NULL ||
+        (session->reader = group_reader_open(e->group_set, conn->created_us / 1000)) == NULL)
         return session->reader;
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
         if (session->databases & 1u << database)

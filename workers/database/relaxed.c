@@ -9,9 +9,9 @@
 
 const char *relaxed_advice(const struct engine *e, const struct slice *key)
 {
-    if (e->is_relaxed == NULL || !e->is_relaxed(e->arg, key))
+    if (!e->is_relaxed(e->arg, key))
         return ". Or set relaxed = yes, which is unsafe for locks";
-    if (key != NULL && e->check_mergeable(e->arg, *key) != 0)
+    if (key != NULL && coord_check_mergeable(e->coord, *key) != 0)
         return ". relaxed = yes needs mergeable_types = yes";
     return NULL;
 }

@@ -51,8 +51,7 @@ static const struct command *find_first(struct slice word)
 
 static void note_rejection(const struct call *call)
 {
-    if (call->engine->traffic != NULL)
-        traffic_count(&call->engine->traffic[call->conn->database], true);
+    traffic_count(&call->engine->traffic[call->conn->database], true);
 }
 
 /* The command has got an error instead of being run or queued. */

@@ -807,7 +807,7 @@ enum call_result cmd_exec(struct call *call)
     if (t->state == TRANSACTION_NONE)
         return call_error(call, "ERR EXEC without MULTI");
     if (buf_len(&t->queue) > LIMIT_GROUP_WINDOW)
-        database_expect_pause(call->engine);
+        group_set_expect_pause(call->engine->group_set);
     if (t->state == TRANSACTION_QUEUEING) {
         if (t->watches_pending > 0)
             return wait_for_replies(conn);

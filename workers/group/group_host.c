@@ -20,7 +20,8 @@
 #include "store/lmdb/residency.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/database/database.h"
-#include "workers/group/group_host_impl.h"
+#include "workers/group/group_report.h"
+#include "workers/script/script_runner.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -43,6 +44,41 @@
 
 /* A leader outlasts its own long request, and its followers' work on the resulting entry. */
 #define QUORUM_ELECTIONS 5
+
+#define RANDOM_WORDS 32
+
+/* The pool has as many runners as requests have ever been unfinished at once. Each has two stacks and a thread. */
+struct pooled_runner {
+    struct pooled_runner *next;
+    struct script_runner *runner;
+    struct group_id group; /* that uses it, or has used it last */
+    uint32_t database;     /* of that request; a request across shards has no real group */
+    const struct update_script *update; /* that it runs for the available database, or NULL */
+};
+
+struct group_host {
+    struct worker *w;
+    struct group_set *set;
+    struct group_store *store;
+
+    struct loop_hook hook;
+    struct loop_timer timer;
+    struct loop_watch store_watch, recovery_watch, script_watch;
+    int recovery_fd;
+    int script_fd;   /* the scripts' threads write it */
+    uint64_t due_ms; /* what the timer is armed for */
+    uint64_t hand_over_until_us;
+    uint64_t yield_us; /* the end of this iteration's time slice for the scripts of shards */
+
+    struct buf unfetched; /* the tokens of the fetches that have found the read pool full */
+    struct loop_timer unfetched_timer;
+
+    uint64_t random[RANDOM_WORDS];
+    uint32_t random_left;
+    struct log_limit garbage_log;
+    struct group_report report;
+    struct pooled_runner *runners;
+};
 
 /* The set's callbacks. */
 
@@ -277,6 +313,29 @@ bool group_host_run_script(void *worker, struct update_script *script)
     return true;
 }
 
+/* A short script across shards is suspended too, while it waits for rows, and so may be one of the available database.
+ * They are not what SCRIPT KILL means. */
+bool group_host_control_script(struct worker *w, uint32_t database,
+                               enum engine_script_action action, struct buf *function)
+{
+    bool stopped = false;
+
+    for (const struct pooled_runner *p = w->groups->runners; p != NULL; p = p->next) {
+        if (p->database != database || ((p->group.number >= GROUP_NUMBERS || p->update != NULL) &&
+                                        !script_runner_is_long(p->runner)))
+            continue;
+        if (action == ENGINE_SHOW_FUNCTION && script_runner_describe_function(p->runner, function))
+            return true;
+        if (action >= ENGINE_SHOW_FUNCTION ||
+            !script_runner_kill(p->runner, action == ENGINE_KILL_FUNCTION))
+            continue;
+        log_warn("database %u: %s KILL has stopped a script", database,
+                 action == ENGINE_KILL_FUNCTION ? "FUNCTION" : "SCRIPT");
+        stopped = true;
+    }
+    return stopped;
+}
+
 static int resume_script(void *context, struct group_id group, bool cancel)
 {
     return script_runner_resume(runner_of(context, group), cancel);
@@ -497,7 +556,7 @@ static bool before_sleep(void *arg)
     struct group_host *h = arg;
     uint64_t now_us = h->w->engine.now_us;
 
-    if (!h->has_view)
+    if (h->w->engine.view == NULL)
         return false;
     /* A timer may have advanced the clock. No reply may seem older than its connection (group_reader_open()). */
     group_set_clock(h->set, now_us / 1000, h->w->engine.wall_ms);
@@ -669,7 +728,7 @@ int group_host_open(struct worker *w)
     h->hook = (struct loop_hook){.before_sleep = before_sleep, .awake = after_sleep, .arg = h};
     loop_hook(w->loop, &h->hook);
     after_sleep(h);
-    group_engine_attach(w);
+    w->engine.group_set = h->set;
     return 0;
 }
 
@@ -699,11 +758,6 @@ void group_host_close(struct worker *w)
     w->groups = NULL;
 }
 
-struct group_set *group_host_set(const struct worker *w)
-{
-    return w->groups->set;
-}
-
 struct group_store *group_host_store(const struct worker *w)
 {
     return w->groups->store;
@@ -713,7 +767,6 @@ void group_host_view(struct worker *w)
 {
     struct group_host *h = w->groups;
 
-    h->has_view = true;
     group_host_publish(w);
     group_report_view(&h->report);
     group_store_set_shards(h->store, w->view.shards);

@@ -5,7 +5,7 @@
 
 #include "workers/worker.h"
 
-/* Set w->groups, and the engine's callbacks for the groups. Call it before the links are opened: its loop
+/* Set w->groups, and the engine's group set. Call it before the links are opened: its loop
  * hook fills what theirs sends. It reads no file. */
 int group_host_open(struct worker *w);
 
@@ -14,8 +14,6 @@ void group_host_close(struct worker *w);
 
 /* The files of this worker's replicas. */
 struct group_store *group_host_store(const struct worker *w);
-
-struct group_set *group_host_set(const struct worker *w);
 
 /* w->view or w->ring_index has changed. */
 void group_host_view(struct worker *w);
@@ -44,5 +42,10 @@ bool group_host_drained(const struct worker *w);
 
 /* For coord_host.run_script: the available database shares the groups' pool of script runners. */
 bool group_host_run_script(void *worker, struct update_script *script);
+
+/* Stop and undo the scripts that this worker runs for a database, or describe a function: its milliseconds as a varint, its
+ * command after its length, and its name. False if there is none. */
+bool group_host_control_script(struct worker *w, uint32_t database,
+                               enum engine_script_action action, struct buf *function);
 
 #endif

@@ -12,6 +12,7 @@
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
 #include "store/tally.h"
+#include "workers/group/group_host.h"
 #include "workers/replica/backup_page.h"
 #include "workers/replica/coord_host.h"
 #include "workers/replica/show.h"
@@ -365,7 +366,7 @@ int ask_show(void *arg, uint64_t token, uint16_t member, struct slice key)
 static int control_own_script(struct worker *w, uint32_t database, enum engine_script_action action,
                               struct buf *function)
 {
-    return w->engine.control_script(w, database, action, function) ? 0 : -ERR_NOTFOUND;
+    return group_host_control_script(w, database, action, function) ? 0 : -ERR_NOTFOUND;
 }
 
 int ask_script_control(void *arg, uint64_t token, uint16_t member, uint16_t worker,

@@ -153,8 +153,8 @@ static bool pause_script(void *arg)
     enforce_timeout(r);
     if (r->txn->error != 0)
         return false;
-    if (script_vm_stays_on_loop(r->vm) && r->engine->expect_pause != NULL)
-        r->engine->expect_pause(r->engine->arg);
+    if (script_vm_stays_on_loop(r->vm))
+        group_set_expect_pause(r->engine->group_set);
     if (away) {
         leave_stack(r);
         charge(r, r->slice_started_us - paused_us);

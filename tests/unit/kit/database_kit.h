@@ -119,9 +119,9 @@ static inline int setup_databases(void **state)
     ring_index_build(&view, 2, &ring_index);
     fake->engine.view = &view;
     fake->engine.index = &ring_index;
-    fake->engine.submit = fake_submit;
-    fake->engine.route = fake_route;
-    fake->engine.leader = fake_leader;
+    fake->calls.submit = fake_submit;
+    fake->calls.route = fake_route;
+    fake->calls.leader = fake_leader;
     return 0;
 }
 

@@ -1,11 +1,17 @@
 /* An engine over a map, for tests and benches of the client side: answers at once, or keeps answers
- * until the test delivers them in the order it likes. Not thread-safe; never frees a key. */
+ * until the test delivers them in the order it likes. Not thread-safe; never frees a key.
+ *
+ * The workers call their protocols directly. So the Makefile links these tests with --wrap for each function
+ * that this file defines with the prefix __wrap_. */
 #ifndef CLOCKWISE_TESTS_FAKE_ENGINE_H
 #define CLOCKWISE_TESTS_FAKE_ENGINE_H
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "core/available/coord/coord_query.h"
 #include "core/available/object/object.h"
+#include "core/linearizable/dispatch/group_dispatch.h"
+#include "core/linearizable/follower/group_reader.h"
 #include "workers/acl/acl_author.h"
 #include "workers/acl/acl_edit.h"
 #include "workers/client/catalog_wait.h"
@@ -31,8 +37,35 @@ struct fake_answer {
     uint8_t *object;
 };
 
+/* What the wrapped functions call, with the fake as `arg`. A test may replace any of them. */
+struct fake_calls {
+    int (*put)(void *arg, uint64_t token, const struct msg_PUT *put);
+    int (*get)(void *arg, uint64_t token, const struct msg_GET *get);
+
+    /* If NULL, the wrapper answers as for one coordinator, and for groups without a known leader. */
+    uint32_t (*next_coordinator)(void *arg, const struct msg_PUT *put);
+    uint32_t (*last_coordinator)(void *arg);
+    uint8_t (*replicas)(void *arg, struct slice key);
+    int (*submit)(void *arg, struct group_id group, struct group_pipeline *order, uint64_t token,
+                  uint32_t flags, struct slice request);
+    int (*route)(void *arg, struct group_id group, bool known, struct group_pipeline *order,
+                 uint64_t token, uint32_t flags, struct slice request);
+    int (*shard)(void *arg, uint32_t database, uint8_t bits, enum shard_order order,
+                 uint64_t token);
+    void (*cancel)(void *arg, struct group_id group, uint64_t waiter);
+    bool (*has_deferred)(void *arg);
+    uint16_t (*leader)(void *arg, struct group_id group);
+    struct group_leader (*probe_leader)(void *arg, struct group_id group);
+    void (*track)(void *arg, struct group_id group, enum group_track mode);
+    bool (*track_confirmed)(void *arg, struct group_id group);
+};
+
 struct fake {
     struct engine engine;
+    struct fake_calls calls;
+    struct counter_block counters;
+    struct traffic traffic[LIMIT_DATABASES];
+    _Atomic uint64_t client_serial, slow_serial, cluster_pause;
     struct clients *clients;
     struct fake_entry *entries;
     struct object view;
@@ -231,18 +264,376 @@ static inline void fake_sync(void *arg, enum catalog_scope scope, uint64_t token
     clients_reply(((struct fake *)arg)->clients, token, &(struct coord_reply){0});
 }
 
+/* The engine's coord and group_set point to the fake. */
+static inline struct fake *fake_of(const void *protocol)
+{
+    return (struct fake *)(uintptr_t)protocol;
+}
+
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wunused-parameter"
+
+/* NOLINTBEGIN(bugprone-reserved-identifier) */
+
+/* The compiler checks each wrapper against the function that it replaces. */
+#define WRAPS(name) __typeof__(name) __wrap_##name
+
+WRAPS(coord_put);
+int __wrap_coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64_t now_us,
+                     uint64_t wall_ms)
+{
+    return fake_of(c)->calls.put(c, token, put);
+}
+
+WRAPS(coord_get);
+int __wrap_coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64_t now_us,
+                     uint64_t wall_ms)
+{
+    return fake_of(c)->calls.get(c, token, get);
+}
+
+WRAPS(coord_get_after);
+int __wrap_coord_get_after(struct coord *c, uint64_t token, const struct msg_GET *get,
+                           struct slice context, uint64_t now_us, uint64_t wall_ms)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+WRAPS(coord_query);
+int __wrap_coord_query(struct coord *c, uint64_t token, const struct object *object,
+                       struct slice request, uint64_t now_us, uint64_t wall_ms)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+WRAPS(coord_next_coordinator);
+uint32_t __wrap_coord_next_coordinator(const struct coord *c, const struct msg_PUT *put)
+{
+    struct fake *f = fake_of(c);
+
+    return f->calls.next_coordinator != NULL ? f->calls.next_coordinator(f, put) : 0;
+}
+
+WRAPS(coord_last_coordinator);
+uint32_t __wrap_coord_last_coordinator(const struct coord *c)
+{
+    struct fake *f = fake_of(c);
+
+    return f->calls.last_coordinator != NULL ? f->calls.last_coordinator(f) : 0;
+}
+
+WRAPS(coord_replicas);
+uint8_t __wrap_coord_replicas(const struct coord *c, struct slice key)
+{
+    struct fake *f = fake_of(c);
+
+    return f->calls.replicas != NULL ? f->calls.replicas(f, key) : LIMIT_REPLICAS;
+}
+
+WRAPS(coord_check_mergeable);
+int __wrap_coord_check_mergeable(const struct coord *c, struct slice key)
+{
+    return 0;
+}
+
+WRAPS(group_set_submit);
+int __wrap_group_set_submit(struct group_set *s, struct group_id id, struct group_pipeline *order,
+                            uint64_t token, uint32_t flags, struct slice request)
+{
+    struct fake *f = fake_of(s);
+
+    return f->calls.submit != NULL ? f->calls.submit(f, id, order, token, flags, request)
+                                   : -ERR_UNAVAILABLE;
+}
+
+WRAPS(group_set_route);
+int __wrap_group_set_route(struct group_set *s, uint32_t database, struct group_pipeline *order,
+                           uint64_t token, uint32_t flags, struct slice request)
+{
+    struct fake *f = fake_of(s);
+
+    return f->calls.route != NULL
+               ? f->calls.route(f, group_of(database), false, order, token, flags, request)
+               : -ERR_UNAVAILABLE;
+}
+
+WRAPS(group_set_route_to);
+int __wrap_group_set_route_to(struct group_set *s, struct group_id id, struct group_pipeline *order,
+                              uint64_t token, uint32_t flags, struct slice request)
+{
+    struct fake *f = fake_of(s);
+
+    return f->calls.route != NULL ? f->calls.route(f, id, true, order, token, flags, request)
+                                  : -ERR_UNAVAILABLE;
+}
+
+WRAPS(group_set_shard);
+int __wrap_group_set_shard(struct group_set *s, uint32_t database, uint8_t bits,
+                           enum shard_order order, uint64_t token)
+{
+    struct fake *f = fake_of(s);
+
+    return f->calls.shard != NULL ? f->calls.shard(f, database, bits, order, token)
+                                  : -ERR_UNAVAILABLE;
+}
+
+WRAPS(group_set_cut);
+int __wrap_group_set_cut(struct group_set *s, uint32_t database, uint64_t backup, uint64_t token)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+WRAPS(group_dispatch_cancel);
+void __wrap_group_dispatch_cancel(struct group_set *s, struct group_id id, uint64_t waiter)
+{
+    struct fake *f = fake_of(s);
+
+    if (f->calls.cancel != NULL)
+        f->calls.cancel(f, id, waiter);
+}
+
+WRAPS(group_set_has_deferred);
+bool __wrap_group_set_has_deferred(const struct group_set *s)
+{
+    struct fake *f = fake_of(s);
+
+    return f->calls.has_deferred != NULL ? f->calls.has_deferred(f) : false;
+}
+
+WRAPS(group_set_leader);
+uint16_t __wrap_group_set_leader(struct group_set *s, struct group_id id)
+{
+    struct fake *f = fake_of(s);
+
+    return f->calls.leader != NULL ? f->calls.leader(f, id) : RING_NO_OWNER;
+}
+
+WRAPS(group_set_probe_leader);
+struct group_leader __wrap_group_set_probe_leader(struct group_set *s, struct group_id id)
+{
+    struct fake *f = fake_of(s);
+
+    return f->calls.probe_leader != NULL ? f->calls.probe_leader(f, id)
+                                         : (struct group_leader){.member = RING_NO_OWNER};
+}
+
+WRAPS(group_set_track);
+void __wrap_group_set_track(struct group_set *s, struct group_id id, enum group_track mode)
+{
+    struct fake *f = fake_of(s);
+
+    if (f->calls.track != NULL)
+        f->calls.track(f, id, mode);
+}
+
+WRAPS(group_set_track_confirmed);
+bool __wrap_group_set_track_confirmed(const struct group_set *s, struct group_id id)
+{
+    struct fake *f = fake_of(s);
+
+    return f->calls.track_confirmed != NULL ? f->calls.track_confirmed(f, id) : true;
+}
+
+WRAPS(group_set_may_cross);
+bool __wrap_group_set_may_cross(const struct group_set *s, uint32_t database)
+{
+    return true;
+}
+
+WRAPS(group_set_is_cut_off);
+bool __wrap_group_set_is_cut_off(struct group_set *s, struct group_id id)
+{
+    return false;
+}
+
+WRAPS(group_reader_open);
+struct group_reader *__wrap_group_reader_open(struct group_set *s, uint64_t since_ms)
+{
+    return NULL;
+}
+
+WRAPS(group_set_backlog);
+void __wrap_group_set_backlog(struct group_set *s, uint32_t database, uint64_t since_ms) {}
+
+WRAPS(group_set_throttle);
+void __wrap_group_set_throttle(struct group_set *s, struct group_id id) {}
+
+WRAPS(group_set_expect_pause);
+void __wrap_group_set_expect_pause(struct group_set *s) {}
+
+/* The calls that go up to the worker. It is alone, idle and ready. */
+
+static inline void lone_replica(void *arg, struct group_id group, struct group_status *out) {}
+
+static inline bool lone_is_relaxed(void *arg, const struct slice *key)
+{
+    return false;
+}
+
+static inline void lone_prefetch(void *arg, const struct slice *keys, uint32_t count) {}
+
+static inline void lone_prefetch_at(void *arg, const struct position *positions, uint32_t count) {}
+
+static inline int lone_send_batch(void *arg, uint16_t worker, const struct msg *m)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+static inline bool lone_answers(void *arg, uint16_t member, uint16_t worker)
+{
+    return true;
+}
+
+static inline bool lone_ended(void *arg, uint16_t member)
+{
+    return false;
+}
+
+static inline enum sentinel_reach lone_reach(void *arg, uint16_t member, bool probe)
+{
+    return SENTINEL_ACTIVE;
+}
+
+static inline uint64_t lone_siblings_clients(void *arg, uint64_t mine)
+{
+    return 0;
+}
+
+static inline bool lone_room_elsewhere(void *arg)
+{
+    return false;
+}
+
+static inline void lone_wake_emptiest(void *arg) {}
+
+static inline uint16_t lone_find_busy_leader(void *arg)
+{
+    return CLIENTS_NO_WORKER;
+}
+
+/* They leave this worker no more than its share. */
+static inline uint64_t lone_other_workers_output(void *arg)
+{
+    return UINT32_MAX;
+}
+
+static inline bool lone_first_refusal(void *arg, uint32_t kind)
+{
+    return false;
+}
+
+static inline int lone_scan(void *arg, uint64_t token, const struct engine_scan *scan)
+{
+    return -ERR_NOTFOUND;
+}
+
+static inline int lone_count(void *arg, uint64_t token, uint16_t member, uint16_t worker)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+static inline int lone_run(void *arg, uint64_t token, uint16_t worker, struct slice words)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+static inline void lone_answered(void *arg, bool write, uint64_t us) {}
+
+static inline void lone_sum_traffic(void *arg, uint32_t database, struct traffic *sum) {}
+
+static inline void lone_publish_clients(void *arg) {}
+
+static inline int lone_show(void *arg, uint64_t token, uint16_t member, struct slice key)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+static inline int lone_request_script_control(void *arg, uint64_t token, uint16_t member,
+                                              uint16_t worker, uint32_t database,
+                                              enum engine_script_action action)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+static inline int lone_pause_cluster(void *arg, uint64_t token, const struct engine_pause *pause)
+{
+    return -ERR_BUSY;
+}
+
+static inline bool lone_has_newer_view(void *arg)
+{
+    return false;
+}
+
+static inline enum engine_readiness lone_readiness(void *arg, uint32_t database)
+{
+    return ENGINE_READY;
+}
+
+static inline int lone_admin(void *arg, uint64_t token, struct slice request)
+{
+    return -ERR_UNAVAILABLE;
+}
+
+static inline int lone_config_set(void *arg, const struct engine_setting *pairs, uint32_t count,
+                                  bool dry, uint32_t *bad, char why[ENGINE_WHY])
+{
+    return -ERR_NOTFOUND;
+}
+
+static inline void lone_compact(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]) {}
+
+/* NOLINTEND(bugprone-reserved-identifier) */
+
+#pragma GCC diagnostic pop
+
 static inline struct fake *fake_new(struct loop *loop)
 {
     struct fake *f = calloc(1, sizeof *f);
 
     f->entries = calloc(FAKE_SLOTS, sizeof *f->entries);
     f->room = UINT32_MAX;
+    f->client_serial = 1;
+    f->calls = (struct fake_calls){.put = fake_put, .get = fake_get};
     f->engine = (struct engine){.arg = f,
                                 .now_us = 1000000,
                                 .wall_ms = 1700000000000u,
                                 .conf = {.max_clients = 1000},
-                                .put = fake_put,
-                                .get = fake_get,
+                                .coord = (struct coord *)f,
+                                .group_set = (struct group_set *)f,
+                                .counters = &f->counters,
+                                .traffic = f->traffic,
+                                .client_serial = &f->client_serial,
+                                .slow_serial = &f->slow_serial,
+                                .cluster_pause = &f->cluster_pause,
+                                .replica = lone_replica,
+                                .is_relaxed = lone_is_relaxed,
+                                .prefetch = lone_prefetch,
+                                .prefetch_at = lone_prefetch_at,
+                                .send_batch = lone_send_batch,
+                                .answers = lone_answers,
+                                .ended = lone_ended,
+                                .reach = lone_reach,
+                                .siblings_clients = lone_siblings_clients,
+                                .room_elsewhere = lone_room_elsewhere,
+                                .wake_emptiest = lone_wake_emptiest,
+                                .find_busy_leader = lone_find_busy_leader,
+                                .other_workers_output = lone_other_workers_output,
+                                .first_refusal = lone_first_refusal,
+                                .scan = lone_scan,
+                                .count = lone_count,
+                                .run = lone_run,
+                                .answered = lone_answered,
+                                .sum_traffic = lone_sum_traffic,
+                                .publish_clients = lone_publish_clients,
+                                .show = lone_show,
+                                .request_script_control = lone_request_script_control,
+                                .pause_cluster = lone_pause_cluster,
+                                .has_newer_view = lone_has_newer_view,
+                                .readiness = lone_readiness,
+                                .admin = lone_admin,
+                                .config_set = lone_config_set,
+                                .compact = lone_compact,
                                 .pressure = fake_pressure,
                                 .info = fake_info,
                                 .scripts = {.caught_up = true,

@@ -637,7 +637,7 @@ static void the_ring_is_told_as_a_redis_cluster(void **state)
     fake->engine.ended = the_second_node_has_ended;
     put_text(fd, "CLUSTER SLOTS\r\n");
     assert_null(strstr(got(fd), "127.0.0.2"));
-    fake->engine.ended = NULL;
+    fake->engine.ended = lone_ended;
     view.members[1].state = MEMBER_FAULTY;
     put_text(fd, "CLUSTER SLOTS\r\n");
     assert_null(strstr(got(fd), "127.0.0.2"));

@@ -307,7 +307,7 @@ static int send_as_user(const char *commands)
 
     ASK("ACL SETUSER u reset on nopass +@all ~* &*", OK);
     assert_string_equal(ask(client, "AUTH u x\r\nSELECT 1"), OK OK);
-    fake->engine.cancel = count_cancel;
+    fake->calls.cancel = count_cancel;
     cancels = 0;
     groups.hold = true;
     assert_string_equal(ask(client, commands), "");

@@ -14,7 +14,6 @@ static int setup_batches(void **state)
 {
     setup_database_1(state);
     ASK("MSET a A b B c C d D", "+OK\r\n");
-    fake->clients->send_gets = database_send_gets;
     fake->engine.conf.batch_timeout_ms = 3600000;
     return 0;
 }

@@ -63,8 +63,8 @@ static uint32_t next_coordinator(void *arg, const struct msg_PUT *put)
 static void a_write_waits_for_those_of_its_key_that_another_coordinator_has(void **state)
 {
     (void)state;
-    fake->engine.next_coordinator = next_coordinator;
-    fake->engine.last_coordinator = last_coordinator;
+    fake->calls.next_coordinator = next_coordinator;
+    fake->calls.last_coordinator = last_coordinator;
     fake->defer = true;
     coordinator = 7;
     put_text(fd, "SET a 1\r\nSET a 2\r\n");
@@ -264,8 +264,8 @@ static uint32_t last_unless_it_reads(void *arg)
 static void a_write_that_reads_first_runs_alone_even_after_its_client_has_gone(void **state)
 {
     (void)state;
-    fake->engine.next_coordinator = next_unless_it_reads;
-    fake->engine.last_coordinator = last_unless_it_reads;
+    fake->calls.next_coordinator = next_unless_it_reads;
+    fake->calls.last_coordinator = last_unless_it_reads;
     for (int leaves = 0; leaves < 2; leaves++) {
         int other = client();
 
@@ -410,10 +410,10 @@ static void random_pipelines_are_answered_as_if_each_command_came_alone(void **s
         }
         teardown(state);
         setup(state);
-        fake->engine.put = watched_put;
-        fake->engine.get = watched_get;
-        fake->engine.next_coordinator = seed % 2 == 0 ? next_unless_it_reads : NULL;
-        fake->engine.last_coordinator = seed % 2 == 0 ? last_unless_it_reads : NULL;
+        fake->calls.put = watched_put;
+        fake->calls.get = watched_get;
+        fake->calls.next_coordinator = seed % 2 == 0 ? next_unless_it_reads : NULL;
+        fake->calls.last_coordinator = seed % 2 == 0 ? last_unless_it_reads : NULL;
         fake->defer = true;
         under_way_count = 0;
         for (size_t sent = 0; sent < len || fake->queued > 0 || got_len < wanted;) {

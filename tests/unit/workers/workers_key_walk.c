@@ -287,7 +287,7 @@ static void keys_that_have_one_replica_are_not_read_because_others_lack_them(voi
 {
     (void)state;
     spread();
-    fake->engine.replicas = one_each;
+    fake->calls.replicas = one_each;
     for (uint32_t i = 0; i < KEYS; i++) {
         keys[i].at[0] = keys[i].exists;
         keys[i].at[1] = keys[i].at[2] = false;

@@ -85,8 +85,8 @@ static size_t run_session(long n, char *out, size_t size, bool *failed)
     int pair[2];
     ssize_t r;
 
-    fake->engine.put = paused_put;
-    fake->engine.get = paused_get;
+    fake->calls.put = paused_put;
+    fake->calls.get = paused_get;
     fake->defer = true;
     assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
     left = n;

@@ -300,7 +300,6 @@ static uint16_t find_busy_leader(void *arg)
 /* Returns a shared listener at which so many clients wait. */
 static int crowd_listener(int *fds, int count)
 {
-    static const struct clients_balancer balancer = {wake_emptiest, find_busy_leader};
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     socklen_t len = sizeof address;
     int listener = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0);
@@ -309,7 +308,8 @@ static int crowd_listener(int *fds, int count)
     assert_int_equal(getsockname(listener, (struct sockaddr *)&address, &len), 0);
     assert_int_equal(listen(listener, count), 0);
     assert_int_equal(clients_listen(fake->clients, listener, CLIENTS_FRONT), 0);
-    fake->clients->balancer = &balancer;
+    fake->engine.wake_emptiest = wake_emptiest;
+    fake->engine.find_busy_leader = find_busy_leader;
     wake_ups = 0;
     for (int i = 0; i < count; i++) {
         fds[i] = socket(AF_UNIX, SOCK_STREAM, 0);
@@ -333,7 +333,7 @@ static void a_busy_leader_accepts_only_if_the_others_are_stuck_or_full(void **st
     (void)state;
     busy_leader = 0;
     others_have_room = true;
-    fake->clients->room_elsewhere = room_elsewhere;
+    fake->engine.room_elsewhere = room_elsewhere;
     for (uint32_t accepted = 1; accepted <= 2; accepted++) {
         loop_turn(loop, 0);
         loop_turn(loop, 0);

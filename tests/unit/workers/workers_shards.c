@@ -108,13 +108,13 @@ static int setup_shards(void **state)
     setup_database_1(state);
     memset(&shards, 0, sizeof shards);
     view.shards[1] = (struct ring_shards){.bits = 2, .announced_bits = 2};
-    fake->engine.route = route;
-    fake->engine.submit = submit;
-    fake->engine.shard = shard;
-    fake->engine.leader = leader;
-    fake->engine.probe_leader = probe_leader;
-    fake->engine.track = track;
-    fake->engine.track_confirmed = track_confirmed;
+    fake->calls.route = route;
+    fake->calls.submit = submit;
+    fake->calls.shard = shard;
+    fake->calls.leader = leader;
+    fake->calls.probe_leader = probe_leader;
+    fake->calls.track = track;
+    fake->calls.track_confirmed = track_confirmed;
     fake->engine.conf.timeout_ms = 600000;
     return 0;
 }
@@ -191,7 +191,7 @@ static void deep_pipelines_behind_a_lock_leave_room_in_their_shard(void **state)
     int stuck[6];
 
     (void)state;
-    fake->engine.has_deferred = has_deferred;
+    fake->calls.has_deferred = has_deferred;
     for (char *end = pipeline; end < pipeline + sizeof pipeline - 1;)
         end = stpcpy(end, "INCR " KEY_0 "\r\n");
     for (int i = 0; i < 6; i++) {

@@ -410,7 +410,7 @@ static void a_worker_borrows_the_output_budget_that_others_leave_unused(void **s
     set_large(1 << 20);
     fake->engine.workers = 8;
     fake->engine.conf.output_total = 2 << 20;
-    fake->clients->other_workers_output = other_workers_output;
+    fake->engine.other_workers_output = other_workers_output;
     used_by_others = 1 << 20;
     put_mget(12, "large");
     for (int i = 0; i < 1000 && fake->gets < 12; i++)
