@@ -18,6 +18,7 @@
 #include "workers/catalog/catalog_host.h"
 #include "workers/client/read_batch.h"
 #include "workers/client/read_share.h"
+#include "workers/client/sentinel.h"
 #include "workers/connection/connection.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/ask.h"

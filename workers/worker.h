@@ -126,6 +126,9 @@ struct worker {
     /* For workers/replica/. The vnodes that a ring wanted have been made, or (not `all`) what could be. */
     void (*on_vnodes_made)(struct worker *w);
     void (*on_missed_writes)(struct worker *w); /* worker_turn_missed() */
+
+    /* For workers/group/. gossipd asks for a forced recovery of the catalog. */
+    void (*on_catalog_recovery)(struct worker *w, uint32_t era);
 };
 
 /* worker_turn.c: what happens in every turn of the loop and every second. Registers hook, timers and

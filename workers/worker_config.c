@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/linearizable/data/data_event.h"
+#include "workers/client/sentinel.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"

@@ -3,6 +3,7 @@
  *
  * A client stays if no other node can do better, that is, if the missing nodes are known to have exited. */
 #include "workers/client/conn.h"
+#include "workers/client/tracking.h"
 #include "workers/worker.h"
 
 /* A cut must outlast an election. Checks are counted, so that a stall of this worker does not add to the time. */
@@ -140,7 +141,7 @@ void worker_cut_off_turn(struct worker *w)
     w->cut_off.due_us = w->engine.now_us + CHECK_US;
     for (uint16_t i = 0; i < ring_node_count(&w->view); i++)
         any_silent |= is_cut_off_from(w, i);
-    bool needs_leaders = w->clients->stats.blocked > 0 || w->clients->tracking.client_count > 0;
+    bool needs_leaders = w->clients->stats.blocked > 0 || w->clients->tracking->client_count > 0;
 
     GROUP_FOR_ANNOUNCED (group, &w->view) {
         bool lost = persists(&w->cut_off.group_checks[group.number],

@@ -11,6 +11,7 @@
 #include "store/group/group_store.h"
 #include "store/lmdb/lmdb_written.h"
 #include "store/tally.h"
+#include "workers/client/tracking.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/worker.h"
@@ -408,10 +409,10 @@ static void publish_clients(struct worker *w)
     counter_set(c, CTR_clients_blocked, s->blocked);
     counter_set(c, CTR_clients_watching, s->watching);
     counter_set(c, CTR_watched_keys, s->watched_keys);
-    counter_set(c, CTR_clients_tracking, w->clients->tracking.client_count);
-    counter_set(c, CTR_tracking_keys, w->clients->tracking.table.keys.count);
-    counter_set(c, CTR_tracking_items, w->clients->tracking.table.items.count);
-    counter_set(c, CTR_tracking_prefixes, w->clients->tracking.prefixes.count);
+    counter_set(c, CTR_clients_tracking, w->clients->tracking->client_count);
+    counter_set(c, CTR_tracking_keys, w->clients->tracking->table.keys.count);
+    counter_set(c, CTR_tracking_items, w->clients->tracking->table.items.count);
+    counter_set(c, CTR_tracking_prefixes, w->clients->tracking->prefixes.count);
     counter_set(c, CTR_clients_paused, s->paused);
     counter_set(c, CTR_client_reads, s->reads);
     counter_set(c, CTR_client_writes, s->writes);

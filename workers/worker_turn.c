@@ -7,6 +7,7 @@
 #include "store/commit/commit_file.h"
 #include "workers/catalog/catalog_host.h"
 #include "workers/client/route.h"
+#include "workers/client/sentinel.h"
 #include "workers/connection/connection.h"
 #include "workers/group/group_host.h"
 #include "workers/replica/coord_host.h"

@@ -274,7 +274,8 @@ bool catalog_host_defer_reload(struct worker *w)
     return true;
 }
 
-void catalog_host_force(struct worker *w, uint32_t era)
+/* See catalog_paxos_force(). */
+static void force_recovery(struct worker *w, uint32_t era)
 {
     struct catalog_host *h = w->catalog;
 
@@ -337,6 +338,7 @@ int catalog_host_open(struct worker *w)
                                            .timeout_ms = timeout_of(w)};
 
     h->w = w;
+    w->on_catalog_recovery = force_recovery;
     h->timeout_ms = conf.timeout_ms;
     h->last_request = rand_id(); /* the hub may still answer this worker's predecessor */
     if ((h->catalog = catalog_new(rand_id(), schedule_turn, h)) == NULL ||

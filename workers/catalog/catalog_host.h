@@ -29,7 +29,4 @@ int catalog_host_read_files(struct worker *w, struct slice requirepass, const st
  * False if the files were edited, but this node takes part in no order of changes yet. */
 bool catalog_host_defer_reload(struct worker *w);
 
-/* See catalog_paxos_force(). */
-void catalog_host_force(struct worker *w, uint32_t era);
-
 #endif

@@ -1,4 +1,4 @@
-/* What command handlers are made of: replies, requests to the engine, options. Used by workers. */
+/* What command handlers are made of: replies, waiting for answers, options. Used by workers. */
 #ifndef CLOCKWISE_WORKERS_CALL_H
 #define CLOCKWISE_WORKERS_CALL_H
 
@@ -60,23 +60,9 @@ enum call_result call_not_integer(struct call *call);
 /* Does this data centre refuse clients of an available database 0? Then the error has been replied. */
 bool call_refused_by_datacenter(struct call *call);
 
-/* As call_get(), but the result covers a context. */
-enum call_result call_get_after(struct call *call, const struct msg_GET *get, struct slice context,
-                                pending_answer_fn *answer);
-
-/* Ask the engine; `answer` will write the reply. arg is kept for it. */
-enum call_result call_get(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
-                          int64_t arg0, int64_t arg1);
-enum call_result call_put(struct call *call, const struct msg_PUT *put, pending_answer_fn *answer,
-                          int64_t arg0, int64_t arg1);
-
-/* As call_get(), but from conn->batch and at once. False: the batch lacks the answer, and nothing was replied. */
-bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
-                      int64_t arg0, int64_t arg1);
-
-/* As call_put(), for a PUT_UPDATE. The contents of `index` move to p->index before the answer can come. */
-enum call_result call_put_indexed(struct call *call, const struct msg_PUT *put,
-                                  pending_answer_fn *answer, int64_t arg0, struct buf *index);
+/* A reply of one answer, in its place in the connection's list. */
+struct pending *call_owe_one(struct call *call, bool write, pending_answer_fn *answer, int64_t arg0,
+                             int64_t arg1);
 
 /* Wait for something else than the engine: `answer` will write the reply when clients_reply() is
  * called with the token. */
@@ -87,8 +73,6 @@ uint64_t call_wait(struct call *call, pending_answer_fn *answer);
  * with call_many_issued(). */
 struct pending *call_many(struct call *call, uint32_t count, bool write, pending_answer_fn *answer,
                           pending_finish_fn *finish);
-enum call_result call_part_get(struct call *call, struct pending *p, const struct msg_GET *get);
-enum call_result call_part_put(struct call *call, struct pending *p, const struct msg_PUT *put);
 enum call_result call_many_issued(struct call *call, struct pending *p);
 
 /* The end of a command of many keys that has failed: replies p->error. */
@@ -104,31 +88,9 @@ void call_fail(struct pending *p, struct resp_out *out, const char *format, ...)
 /* The error reply for an answer's status (not 0). */
 void call_status(struct pending *p, const struct coord_reply *answer, struct resp_out *out);
 
-/* The winner of an answered object at the engine's time; false: there is none. -ERR_* through
- * *status if the object is damaged. The value is valid until the next answer, and a mergeable
- * winner has none. */
-bool call_winner(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
-                 int *status);
-
-/* The same for a key that the client reads: it counts as a hit or a miss. */
-bool call_read(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
-               int *status);
-
-/* The same with the value of a counter too. For a collection, *status is -ERR_WRONGTYPE. */
-bool call_string(struct pending *p, const struct coord_reply *answer, struct sibling *winner,
-                 int *status);
-
-/* Copy the string of a mergeable state. It is valid until the next call. Returns 0 or the state's failure. */
-struct mergeable;
-int call_counter(struct clients *c, struct mergeable *state, struct slice *value);
-
 /* Reply +OK for a write, or its error. */
 void call_ok(struct pending *p, uint32_t part, const struct coord_reply *answer,
              struct resp_out *out);
-
-/* Reply the winner's value, or null. Counts a hit or a miss. */
-void call_value(struct pending *p, uint32_t part, const struct coord_reply *answer,
-                struct resp_out *out);
 
 /* Is argument i this option, in any case? */
 bool call_is(const struct call *call, uint32_t i, const char *option);

@@ -15,13 +15,9 @@
 #include "workers/client/backlog.h"
 #include "workers/client/database_target.h"
 #include "workers/client/engine.h"
-#include "workers/client/key_order.h"
 #include "workers/client/listing.h"
 #include "workers/client/lookahead.h"
-#include "workers/client/monitor.h"
 #include "workers/client/pending.h"
-#include "workers/client/sentinel.h"
-#include "workers/client/tracking.h"
 #include "workers/resp/resp_parse.h"
 
 #define CLIENTS_SCRATCH      (64u << 10) /* bytes of one read */
@@ -109,7 +105,6 @@ struct clients {
     uint64_t started_s; /* on the wall clock */
     struct resp_limits limits;
     struct pending_table pending;
-    struct key_order order;
 
     uint64_t last_batch;        /* the ID of the latest batch of reads */
     uint32_t batched_reads;     /* in the connections' batches */
@@ -122,10 +117,17 @@ struct clients {
     struct activity activity;
     struct handler_run run;    /* in progress */
     struct data_timing timing; /* of the latest reply that had one */
-    struct monitor monitor;
     struct clients_backlog backlog;
-    struct tracking tracking;
-    struct sentinel sentinel;
+
+    /* Clients of sentinel_port may have no password, so they share neither of these with the others. */
+    struct acl sentinel_acl; /* only the default user, with sentinel_password */
+    struct pubsub *sentinel_pubsub;
+
+    /* The state of higher folders. clients_open() allocates it. */
+    struct key_order *order;
+    struct monitor *monitor;
+    struct tracking *tracking;
+    struct sentinel *sentinel;
 
     struct ring_gate gates[RING_GATES];
     uint32_t gated,
@@ -195,6 +197,10 @@ struct clients {
 /* The engine's answer to a token. Unknown tokens are ignored. May be called from within
  * the function that has got the token. */
 void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *answer);
+
+/* The same for a request that pending_answered() has returned. */
+void clients_answer(struct clients *c, struct pending *p, uint32_t part,
+                    const struct coord_reply *answer);
 
 /* NULL until the group has had a request. */
 static inline struct clients_group *clients_group(const struct clients *c, struct group_id group)

@@ -2,8 +2,6 @@
 #include "workers/client/clients.h"
 
 #include "workers/client/command_clock.h"
-#include "workers/client/read_share.h"
-#include "workers/client/update_batch.h"
 
 bool clients_any_waits(const struct clients *c)
 {
@@ -16,13 +14,15 @@ void clients_reply(struct clients *c, uint64_t token, const struct coord_reply *
 {
     uint32_t part;
     struct pending *p = pending_answered(&c->pending, token, &part);
-    if (p == NULL) {
-        if (!update_batch_answer(c, token, answer))
-            read_share_answer(c, token, answer);
-        return;
-    }
+
+    if (p != NULL)
+        clients_answer(c, p, part, answer);
+}
+
+void clients_answer(struct clients *c, struct pending *p, uint32_t part,
+                    const struct coord_reply *answer)
+{
     pending_prefetch(p->next);
-    key_order_ended(c, token);
     if (p->read || p->write)
         c->engine->answered(c->engine->arg, p->write, c->engine->now_us - p->started_us);
     struct conn *conn = p->conn;

@@ -18,7 +18,7 @@ uint32_t conn_queue_limit(const struct conn *conn)
 
 const struct acl *conn_users(const struct conn *conn, struct slice name)
 {
-    const struct acl *own = &conn->clients->sentinel.acl;
+    const struct acl *own = &conn->clients->sentinel_acl;
 
     return conn->port == CLIENTS_SENTINEL && acl_find(own, name) != NULL ? own
                                                                          : &conn->clients->acl;

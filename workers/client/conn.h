@@ -12,6 +12,8 @@
 #include "workers/client/route.h"
 #include "workers/client/transaction.h"
 
+#include <sys/queue.h>
+
 #define CONN_NAME 128
 
 /* "[address]:port", or "path:0" of a Unix socket, and the final 0. */
@@ -121,6 +123,53 @@ struct conn_block {
     struct loop_timer timer;
 };
 
+/* What waits of one connection (workers/client/key_order.h). All zero: nothing. */
+struct key_waits {
+    struct key_use *first, *last; /* keys of which the turn of a request has come */
+    uint32_t count;
+    uint32_t write_barriers; /* see key_order_delay_writes() */
+    bool
+        expects_batch; /* the last updates made a batch, so the next one waits for the end of the turn */
+    size_t bytes;
+};
+
+enum tracking_mode {
+    TRACKING_OFF,
+    TRACKING_DEFAULT,
+    TRACKING_OPTIN,
+    TRACKING_OPTOUT,
+    TRACKING_BCAST
+};
+
+/* Client tracking (workers/client/tracking.h). All zero is off. */
+struct tracking_client {
+    enum tracking_mode mode;
+    bool noloop;
+    bool caching;  /* CLIENT CACHING applies to the next command or transaction */
+    bool followed; /* the leader reports the changes of what the current command reads */
+    LIST_ENTRY(conn) link;
+
+    uint16_t
+        databases; /* without BCAST; bit d: it may have cached keys of the linearizable database d */
+    bool unconfirmed; /* with BCAST: it has got its OK before all leaders reported to this worker */
+    uint64_t flushed_us; /* of its last null invalidation for a flush; 0 after any command */
+    struct tracking_reader *reader;
+    struct tracking_prefix *prefixes;
+
+    struct buf queue;   /* invalidations, as tracking_send.c encodes them */
+    struct buf blocked; /* those that follow the reply to a blocking read */
+
+    /* REDIRECT. */
+    uint64_t target;     /* a client ID; 0: none */
+    bool broken;         /* the target has gone */
+    struct buf outgoing; /* taken from `queue`; it waits until conn->replied reaches `barrier` */
+    uint64_t barrier;
+    const struct pending
+        *delivery; /* the target's worker has not confirmed the start of `outgoing` yet */
+    bool asked;    /* CLIENT TRACKING has asked another worker for `found` */
+    uint64_t found;
+};
+
 struct conn {
     uint32_t magic;
     struct wire wire;
@@ -183,6 +232,7 @@ struct conn {
     bool doomed;           /* close at the end of this turn, whatever is unsent */
     bool is_dirty;
     bool no_evict, no_touch;
+    bool monitors;    /* it has sent MONITOR */
     bool knows_nodes; /* has asked for CLUSTER NODES: one that adds up what each node says */
     struct conn_list *listed;  /* active or idle */
     struct conn_list *stalled; /* where it waits for others, or NULL */
@@ -318,7 +368,7 @@ static inline struct pubsub *conn_broker(const struct conn *conn)
 {
     const struct clients *c = conn->clients;
 
-    return conn->port == CLIENTS_SENTINEL ? c->sentinel.pubsub : c->engine->pubsub;
+    return conn->port == CLIENTS_SENTINEL ? c->sentinel_pubsub : c->engine->pubsub;
 }
 
 /* Must it log in before anything else? */

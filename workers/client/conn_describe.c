@@ -11,7 +11,7 @@ static const char *flags_of(const struct conn *conn, char text[FLAGS_SIZE])
     const struct {
         char letter;
         bool set;
-    } flags[FLAGS_SIZE - 1] = {{'O', monitor_is_watcher(conn->clients, conn)},
+    } flags[FLAGS_SIZE - 1] = {{'O', conn->monitors},
                                {'P', conn->subscriber.total > 0},
                                {'x', conn->transaction.state != TRANSACTION_NONE},
                                {'b', conn->block.waiting || conn->stall == CONN_PAUSED},

@@ -9,6 +9,7 @@
 #include "workers/client/call.h"
 #include "workers/client/conn_impl.h"
 #include "workers/client/key_order_impl.h"
+#include "workers/client/read_share.h"
 #include "workers/client/update_batch.h"
 
 #include <stdlib.h>
@@ -107,8 +108,8 @@ static void run_orphans(void *arg);
 
 static void add_orphan_turn(struct clients *c, struct key_use *use, uint64_t after_us)
 {
-    add_turn(&c->order.orphans, use);
-    loop_arm(c->loop, &c->order.orphan_timer, loop_now_us(c->loop) + after_us, run_orphans, c);
+    add_turn(&c->order->orphans, use);
+    loop_arm(c->loop, &c->order->orphan_timer, loop_now_us(c->loop) + after_us, run_orphans, c);
 }
 
 static inline void end(struct clients *c, struct key_use *use)
@@ -116,7 +117,7 @@ static inline void end(struct clients *c, struct key_use *use)
     if (--use->running > 0 || use->in_turn)
         return;
     if (use->first == NULL) {
-        leave(&c->order, use);
+        leave(c->order, use);
         return;
     }
     struct conn *conn = use->first->pending->conn;
@@ -130,13 +131,26 @@ static inline void end(struct clients *c, struct key_use *use)
 
 void key_order_ended(struct clients *c, uint64_t token)
 {
-    struct key_order *o = &c->order;
+    struct key_order *o = c->order;
     uint16_t at = o->of[(uint32_t)token];
 
     if (at == 0)
         return;
     o->of[(uint32_t)token] = 0;
     end(c, &o->use[at]);
+}
+
+void key_order_reply(struct clients *c, uint64_t token, const struct coord_reply *answer)
+{
+    uint32_t part;
+    struct pending *p = pending_answered(&c->pending, token, &part);
+
+    if (p != NULL) {
+        key_order_ended(c, token);
+        clients_answer(c, p, part, answer);
+    } else if (!update_batch_answer(c, token, answer)) {
+        read_share_answer(c, token, answer);
+    }
 }
 
 void key_order_end_batch(struct clients *c, struct key_use *use)
@@ -148,7 +162,7 @@ static void forget(struct clients *c, struct key_waits *waits, struct key_wait *
 {
     waits->count--;
     waits->bytes -= w->size;
-    c->order.bytes -= w->size;
+    c->order->bytes -= w->size;
     free(w);
 }
 
@@ -168,7 +182,7 @@ static struct slice copy(uint8_t **to, struct slice s)
 static struct key_wait *wait_behind(struct conn *conn, struct key_use *use, struct pending *p,
                                     uint64_t token, size_t bytes)
 {
-    struct key_order *o = &conn->clients->order;
+    struct key_order *o = conn->clients->order;
     struct key_waits *waits = use->conn_id & SHARED ? &o->orphans : &conn->waits;
     size_t size = sizeof(struct key_wait) + bytes;
     struct key_wait *w = o->bytes + size <= LIMIT_CLIENT_WAITING ? malloc(size) : NULL;
@@ -198,10 +212,10 @@ int key_order_get(const struct call *call, struct pending *p, uint64_t token,
 {
     struct conn *conn = call->conn;
     struct engine *e = conn->clients->engine;
-    struct key_use *use = enter(&conn->clients->order, conn->id, get->key);
+    struct key_use *use = enter(conn->clients->order, conn->id, get->key);
 
     if (use->first == NULL && is_free_for(e, use, NULL)) {
-        begin(&conn->clients->order, use, token, false);
+        begin(conn->clients->order, use, token, false);
         return coord_get(e->coord, token, get, e->now_us, e->wall_ms);
     }
     struct slice request = update_batch_encode(call, use, p);
@@ -220,11 +234,11 @@ int key_order_get_after(struct conn *conn, uint64_t token, const struct msg_GET 
                         struct slice context)
 {
     struct engine *e = conn->clients->engine;
-    struct key_use *use = enter(&conn->clients->order, conn->id, get->key);
+    struct key_use *use = enter(conn->clients->order, conn->id, get->key);
 
     if (use->first != NULL || !is_free_for(e, use, NULL))
         return -ERR_AGAIN;
-    begin(&conn->clients->order, use, token, false);
+    begin(conn->clients->order, use, token, false);
     return coord_get_after(e->coord, token, get, context, e->now_us, e->wall_ms);
 }
 
@@ -253,10 +267,10 @@ int key_order_put(const struct call *call, struct pending *p, uint64_t token,
     if (call->conn->waits.write_barriers > 0)
         return -ERR_AGAIN;
     struct engine *e = call->engine;
-    struct key_use *use = enter(&call->clients->order, call->conn->id, put->key);
+    struct key_use *use = enter(call->clients->order, call->conn->id, put->key);
 
     if (use->first == NULL && is_free_for(e, use, put)) {
-        begin(&call->clients->order, use, token, true);
+        begin(call->clients->order, use, token, true);
         return give_put(e, use, token, put);
     }
     return keep_put(call, use, p, token, put);
@@ -275,7 +289,7 @@ static bool is_contended(struct key_order *o, const struct key_use *use)
 static bool share_update(const struct call *call, struct pending *p, uint64_t token,
                          const struct msg_PUT *put)
 {
-    struct key_order *o = &call->clients->order;
+    struct key_order *o = call->clients->order;
 
     if (p->read || put->value.len > SHARED_BYTES)
         return false;
@@ -293,7 +307,7 @@ int key_order_update(const struct call *call, struct pending *p, uint64_t token,
                      const struct msg_PUT *put)
 {
     struct conn *conn = call->conn;
-    struct key_order *o = &call->clients->order;
+    struct key_order *o = call->clients->order;
 
     if (conn->waits.write_barriers > 0)
         return -ERR_AGAIN;
@@ -323,8 +337,8 @@ void key_order_answer_first(struct clients *c, struct key_use *use,
     use->first = w->next;
     if (conn != NULL)
         conn->reads += w->pending->read;
-    forget(c, conn != NULL ? &conn->waits : &c->order.orphans, w);
-    clients_reply(c, token, answer);
+    forget(c, conn != NULL ? &conn->waits : &c->order->orphans, w);
+    key_order_reply(c, token, answer);
 }
 
 /* --- queries --- */
@@ -350,7 +364,7 @@ int key_order_query(struct pending *p, struct slice key, struct slice object, st
     if (w == NULL)
         return -ERR_NOMEM;
     /* The request that has just been answered has left room in both tables. */
-    struct key_use *use = enter(&c->order, conn->id, key);
+    struct key_use *use = enter(c->order, conn->id, key);
 
     *w = (struct key_wait){.pending = p,
                            .token = pending_request(&c->pending, p, 0),
@@ -416,7 +430,7 @@ static int ask_in_turn(struct conn *conn, struct key_use *use, const struct key_
     struct pending *p = w->pending;
     size_t before = conn_unsent(conn);
 
-    begin(&c->order, use, w->token, w->write);
+    begin(c->order, use, w->token, w->write);
     conn->reads += p->read;
     if (p->finish == NULL)
         p->started_us = c->engine->now_us;
@@ -427,7 +441,7 @@ static int ask_in_turn(struct conn *conn, struct key_use *use, const struct key_
         return rc;
     }
     if (rc != 0)
-        clients_reply(c, w->token, &(struct coord_reply){.status = rc});
+        key_order_reply(c, w->token, &(struct coord_reply){.status = rc});
     size_t now = conn_unsent(conn);
     conn_note_work(c, now > before ? now - before : 0);
     return 0;
@@ -503,7 +517,7 @@ bool key_order_go_on(struct conn *conn)
         if (rc != 0)
             add_turn(&conn->waits, use);
         else if (use->running == 0)
-            leave(&conn->clients->order, use);
+            leave(conn->clients->order, use);
     }
     return !busy;
 }
@@ -532,7 +546,7 @@ static bool advance_orphans(struct clients *c, struct key_use *use)
         ASSERT(use->in_turn);
         if (!w->write) { /* left over from a batch */
             use->first = w->next;
-            discard(c, &c->order.orphans, w);
+            discard(c, &c->order->orphans, w);
             continue;
         }
         int rc = key_wait_is_update(w) ? update_batch_send(c, use) : -ERR_NOTFOUND;
@@ -542,7 +556,7 @@ static bool advance_orphans(struct clients *c, struct key_use *use)
         if (rc == 0)
             continue;
         if (is_ordered)
-            begin(&c->order, use, w->token, true);
+            begin(c->order, use, w->token, true);
         rc = ask(c, use, w);
         if (rc == -ERR_BUSY) {
             if (is_ordered)
@@ -550,9 +564,9 @@ static bool advance_orphans(struct clients *c, struct key_use *use)
             return false;
         }
         if (rc != 0)
-            clients_reply(c, w->token, &(struct coord_reply){.status = rc});
+            key_order_reply(c, w->token, &(struct coord_reply){.status = rc});
         use->first = w->next;
-        forget(c, &c->order.orphans, w);
+        forget(c, &c->order->orphans, w);
     }
     return true;
 }
@@ -560,10 +574,10 @@ static bool advance_orphans(struct clients *c, struct key_use *use)
 static void run_orphans(void *arg)
 {
     struct clients *c = arg;
-    struct key_use *use = c->order.orphans.first, *next;
+    struct key_use *use = c->order->orphans.first, *next;
 
-    c->order.round++;
-    c->order.orphans.first = c->order.orphans.last = NULL;
+    c->order->round++;
+    c->order->orphans.first = c->order->orphans.last = NULL;
     for (; use != NULL; use = next) {
         bool taken = advance_orphans(c, use);
 
@@ -572,14 +586,14 @@ static void run_orphans(void *arg)
         if (!taken)
             add_orphan_turn(c, use, ORPHAN_RETRY_US);
         else if (use->running == 0)
-            leave(&c->order, use);
+            leave(c->order, use);
     }
 }
 
 /* Drop the reads that wait for a key, and hand its writes from the connection to the orphans. */
 static void keep_writes(struct conn *conn, struct key_use *use)
 {
-    struct key_waits *orphans = &conn->clients->order.orphans;
+    struct key_waits *orphans = &conn->clients->order->orphans;
     struct key_wait **link = &use->first, *w;
 
     while ((w = *link) != NULL) {
@@ -599,7 +613,7 @@ static void keep_writes(struct conn *conn, struct key_use *use)
 
 void key_order_leave(struct conn *conn)
 {
-    struct key_order *o = &conn->clients->order;
+    struct key_order *o = conn->clients->order;
 
     for (uint16_t at = 1; at <= o->taken && conn->waits.count > 0; at++) {
         struct key_use *use = &o->use[at];
@@ -617,7 +631,7 @@ void key_order_leave(struct conn *conn)
 
 void key_order_close(struct clients *c)
 {
-    struct key_order *o = &c->order;
+    struct key_order *o = c->order;
 
     loop_disarm(c->loop, &o->orphan_timer);
     buf_free(&o->batch);

@@ -24,7 +24,7 @@
 #include "core/limits.h"
 #include "core/proto/msg.h"
 #include "ipc/loop.h"
-#include "workers/client/pending.h"
+#include "workers/client/conn.h"
 
 #include <stdbool.h>
 
@@ -33,10 +33,7 @@
 #define KEY_ORDER_RECENT  64
 
 struct call;
-struct clients;
-struct conn;
 struct key_wait;
-struct pending;
 
 /* A key of which requests of one connection are under way, or wait. Those under way are either reads or
  * writes. */
@@ -49,16 +46,6 @@ struct key_use {
     bool in_turn;                  /* in the connection's list */
     struct key_wait *first, *last; /* what waits, oldest first */
     struct key_use *next_turn;
-};
-
-/* What waits of one connection. All zero: nothing. */
-struct key_waits {
-    struct key_use *first, *last; /* keys of which the turn of a request has come */
-    uint32_t count;
-    uint32_t write_barriers; /* see key_order_delay_writes() */
-    bool
-        expects_batch; /* the last updates made a batch, so the next one waits for the end of the turn */
-    size_t bytes;
 };
 
 /* Of all connections of a worker. All zero: nothing is under way. Keys are named by their place in `use`;
@@ -80,7 +67,7 @@ struct key_order {
 };
 
 /* Give a request of p's to the engine, or keep it until its turn comes; its answer comes through
- * clients_reply() in any case. What the engine says if it does not take it, or -ERR_AGAIN: it must wait
+ * key_order_reply() in any case. What the engine says if it does not take it, or -ERR_AGAIN: it must wait
  * and cannot be kept. */
 int key_order_get(const struct call *call, struct pending *p, uint64_t token,
                   const struct msg_GET *get);
@@ -101,6 +88,10 @@ int key_order_update(const struct call *call, struct pending *p, uint64_t token,
 int key_order_query(struct pending *p, struct slice key, struct slice object, struct slice request);
 void key_order_delay_writes(struct conn *conn);
 void key_order_allow_writes(struct conn *conn);
+
+/* The coordinator's answer to a token: that of a client's request, of a batch of updates, or of a share of reads. Unknown
+ * tokens are ignored. */
+void key_order_reply(struct clients *c, uint64_t token, const struct coord_reply *answer);
 
 /* The request of this token is not under way any more: answered, or not taken. */
 void key_order_ended(struct clients *c, uint64_t token);

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "workers/client/call_key.h"
 #include "workers/client/key_count.h"
 #include "workers/client/key_merge.h"
 #include "workers/client/route.h"

@@ -28,8 +28,8 @@ void monitor_open(struct monitor *m)
 
 void monitor_close(struct clients *c)
 {
-    loop_disarm(c->loop, &c->monitor.timer);
-    buf_free(&c->monitor.lines);
+    loop_disarm(c->loop, &c->monitor->timer);
+    buf_free(&c->monitor->lines);
 }
 
 static void send_due(void *arg);
@@ -108,7 +108,7 @@ static bool may_be_shown(const struct command *command)
 
 void monitor_note(const struct call *call)
 {
-    struct monitor *m = &call->clients->monitor;
+    struct monitor *m = call->clients->monitor;
     uint32_t shown = call->argc < ARGS_SHOWN ? call->argc : ARGS_SHOWN;
     struct line l;
 
@@ -169,8 +169,8 @@ static void show(struct clients *c, struct monitor_watcher *w, struct slice line
 
 static void show_all(struct clients *c, struct slice lines)
 {
-    for (uint32_t i = 0; i < c->monitor.count; i++)
-        show(c, &c->monitor.watchers[i], lines);
+    for (uint32_t i = 0; i < c->monitor->count; i++)
+        show(c, &c->monitor->watchers[i], lines);
 }
 
 /* Say words to a sibling; what it answers does not matter. */
@@ -188,14 +188,14 @@ static void tell(struct clients *c, uint16_t worker, const char *op, uint64_t id
     if (packed_add(&list, slice_str(op)) == 0 && packed_add(&list, slice_str(text)) == 0 &&
         packed_add(&list, words) == 0 &&
         e->run(e->arg, PENDING_NOBODY, worker, buf_slice(&list)) != 0)
-        c->monitor.missed += count_lines(words);
+        c->monitor->missed += count_lines(words);
     buf_free(&list);
 }
 
 static void send_due(void *arg)
 {
     struct clients *c = arg;
-    struct monitor *m = &c->monitor;
+    struct monitor *m = c->monitor;
     struct line l;
 
     if (!monitor_wanted(m, c->engine->now_us)) {
@@ -221,7 +221,7 @@ static void send_due(void *arg)
 
 void monitor_tick(struct clients *c)
 {
-    struct monitor *m = &c->monitor;
+    struct monitor *m = c->monitor;
 
     show_all(c, slice_of(NULL, 0)); /* whoever has missed lines is told, though nothing comes */
     for (uint16_t i = 0; m->count > 0 && i < c->engine->workers; i++)
@@ -230,19 +230,12 @@ void monitor_tick(struct clients *c)
 
 void monitor_leave(struct clients *c, struct conn *conn)
 {
-    struct monitor *m = &c->monitor;
+    struct monitor *m = c->monitor;
 
     for (uint32_t i = 0; i < m->count; i++)
         if (m->watchers[i].conn == conn)
             m->watchers[i] = m->watchers[--m->count];
-}
-
-bool monitor_is_watcher(const struct clients *c, const struct conn *conn)
-{
-    for (uint32_t i = 0; i < c->monitor.count; i++)
-        if (c->monitor.watchers[i].conn == conn)
-            return true;
-    return false;
+    conn->monitors = false;
 }
 
 static enum acl_verdict check_user(const struct conn *conn)
@@ -254,7 +247,7 @@ static enum acl_verdict check_user(const struct conn *conn)
 
 bool monitor_is_allowed(const struct conn *conn)
 {
-    return !monitor_is_watcher(conn->clients, conn) || check_user(conn) == ACL_ALLOWED;
+    return !conn->monitors || check_user(conn) == ACL_ALLOWED;
 }
 
 /* --- all workers --- */
@@ -263,7 +256,7 @@ bool monitor_is_allowed(const struct conn *conn)
 void spread_monitor_watch(struct clients *c, uint64_t asker, struct slice words,
                           struct resp_out *text)
 {
-    struct monitor *m = &c->monitor;
+    struct monitor *m = c->monitor;
     uint16_t worker = asker % LIMIT_WORKERS;
 
     (void)words;
@@ -287,7 +280,7 @@ void spread_monitor_lines(struct clients *c, uint64_t asker, struct slice words,
 
 static void finish_monitor(struct pending *p, struct resp_out *out)
 {
-    struct monitor *m = &p->conn->clients->monitor;
+    struct monitor *m = p->conn->clients->monitor;
     enum acl_verdict verdict = check_user(p->conn); /* the rules may have changed meanwhile */
     char text[CALL_ERROR_SIZE];
 
@@ -298,8 +291,9 @@ static void finish_monitor(struct pending *p, struct resp_out *out)
         call_fail(p, out, "ERR too many MONITOR clients: the limit is %d per worker",
                   LIMIT_MONITORS);
     } else {
-        if (!monitor_is_watcher(p->conn->clients, p->conn))
+        if (!p->conn->monitors)
             m->watchers[m->count++] = (struct monitor_watcher){.conn = p->conn};
+        p->conn->monitors = true;
         resp_ok(out);
     }
 }

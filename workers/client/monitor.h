@@ -48,9 +48,8 @@ void monitor_note(const struct call *call);
 /* Every second: tell the siblings that there are watchers here. */
 void monitor_tick(struct clients *c);
 
-/* A connection stops watching, if it does; is it one that does? */
+/* A connection stops watching, if it does. */
 void monitor_leave(struct clients *c, struct conn *conn);
-bool monitor_is_watcher(const struct clients *c, const struct conn *conn);
 
 /* False if the connection watches, and its user may not run MONITOR. */
 bool monitor_is_allowed(const struct conn *conn);

@@ -6,7 +6,6 @@
 #include "ipc/resp_split.h"
 #include "workers/client/call.h"
 #include "workers/client/read_share.h"
-#include "workers/database/database.h"
 
 #include <stdlib.h>
 
@@ -348,6 +347,31 @@ bool read_batch_take(struct conn *conn, const struct msg_GET *get, struct coord_
 }
 
 /* A command that has read for itself may have seen a newer version than the batch has for a later command. */
+bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
+                      int64_t arg0, int64_t arg1)
+{
+    const struct engine *e = call->engine;
+    struct conn *conn = call->conn;
+    uint64_t errors = call->clients->stats.command_errors;
+    struct coord_reply reply;
+    struct pending p;
+
+    if (!read_batch_take(conn, get, &reply))
+        return false;
+    p.conn = conn;
+    p.finish = NULL;
+    p.write = p.blocks = p.counted = p.step = false;
+    p.arg[0] = arg0;
+    p.arg[1] = arg1;
+    call->begun = true;
+    command_begun_in_place(call, &p);
+    p.started_us = read_batch_started_us(conn);
+    e->answered(e->arg, false, e->now_us - p.started_us);
+    answer(&p, 0, &reply, conn_out(conn));
+    command_ended(conn, &p, call->clients->stats.command_errors != errors);
+    return true;
+}
+
 void read_batch_advance(struct conn *conn)
 {
     struct read_batch *b = conn->batch;

@@ -12,13 +12,10 @@
 #ifndef CLOCKWISE_WORKERS_READ_BATCH_H
 #define CLOCKWISE_WORKERS_READ_BATCH_H
 
-#include "core/available/coord/coord.h"
+#include "workers/client/call.h"
 
 #define READ_BATCH_KEYS      256  /* in one batch */
 #define READ_BATCH_IN_FLIGHT 8192 /* keys in all batches of a worker; likewise in all its shares */
-
-struct clients;
-struct conn;
 
 /* A shard's share, as an MGET. */
 struct read_batch_gets {
@@ -36,6 +33,10 @@ void read_batch_receive(struct clients *c, const struct msg_GET_BATCH_DONE *m);
 void read_batch_receive_replies(struct conn *conn, uint64_t batch, uint16_t first,
                                 struct slice array);
 
+/* database_gets.c. The outcome comes through read_batch_receive_replies(), perhaps at once. False: none will come, and the
+ * connection may have been stalled for another reason. */
+bool database_send_gets(struct conn *conn, const struct read_batch_gets *gets);
+
 /* The following need conn->batch. */
 
 bool read_batch_is_ready(const struct conn *conn);
@@ -43,6 +44,10 @@ uint64_t read_batch_started_us(const struct conn *conn);
 
 /* The answer to the running command's read, valid until the command ends. False: it must ask the engine. */
 bool read_batch_take(struct conn *conn, const struct msg_GET *get, struct coord_reply *answer);
+
+/* As call_get(), but from conn->batch and at once. False: the batch lacks the answer, and nothing was replied. */
+bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
+                      int64_t arg0, int64_t arg1);
 
 /* After each command. It may end the batch. */
 void read_batch_advance(struct conn *conn);

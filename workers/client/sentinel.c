@@ -23,10 +23,10 @@ int sentinel_open(struct clients *c, struct pubsub *pubsub)
 {
     if (pubsub == NULL)
         return -ERR_NOMEM;
-    int rc = acl_open(&c->sentinel.acl, NULL);
+    int rc = acl_open(&c->sentinel_acl, NULL);
 
     if (rc == 0)
-        c->sentinel.pubsub = pubsub;
+        c->sentinel_pubsub = pubsub;
     else
         pubsub_free(pubsub);
     return rc;
@@ -34,19 +34,19 @@ int sentinel_open(struct clients *c, struct pubsub *pubsub)
 
 void sentinel_close(struct clients *c)
 {
-    ASSERT(c->sentinel.listeners == 0);
-    if (c->sentinel.pubsub == NULL)
+    ASSERT(c->sentinel->listeners == 0);
+    if (c->sentinel_pubsub == NULL)
         return;
-    loop_disarm(c->loop, &c->sentinel.timer);
-    pubsub_free(c->sentinel.pubsub);
-    acl_close(&c->sentinel.acl);
+    loop_disarm(c->loop, &c->sentinel->timer);
+    pubsub_free(c->sentinel_pubsub);
+    acl_close(&c->sentinel_acl);
 }
 
 int sentinel_set_password(struct clients *c, const char *password)
 {
     int rc;
 
-    if (acl_require(&c->sentinel.acl, password, &rc))
+    if (acl_require(&c->sentinel_acl, password, &rc))
         c->hooks.users_changed(c);
     return rc;
 }
@@ -151,7 +151,7 @@ static void publish(struct clients *c, enum event event, const char *text)
     struct slice channel = slice_str(channels[event]);
 
     pubsub_publish_to(c->engine->pubsub, is_receiver, channel, slice_str(text));
-    pubsub_publish_here(c->sentinel.pubsub, PUBSUB_CHANNEL, channel, slice_str(text));
+    pubsub_publish_here(c->sentinel_pubsub, PUBSUB_CHANNEL, channel, slice_str(text));
 }
 
 static void publish_replica(struct clients *c, enum event event, const char *host, uint16_t port,
@@ -206,7 +206,7 @@ static void publish_replica_changes(struct clients *c, const char *name,
 static void announce(struct clients *c, uint32_t database, const struct sentinel_facts *facts)
 {
     const struct sentinel_names *names = &c->engine->conf.sentinel_names;
-    struct sentinel_master *m = &c->sentinel.masters[database];
+    struct sentinel_master *m = &c->sentinel->masters[database];
     const struct sentinel_master before = *m;
 
     m->down = m->choice.master == RING_NO_OWNER;
@@ -233,7 +233,7 @@ static void announce(struct clients *c, uint32_t database, const struct sentinel
 static void update(struct clients *c, uint32_t database)
 {
     const struct engine *e = c->engine;
-    struct sentinel_master *m = &c->sentinel.masters[database];
+    struct sentinel_master *m = &c->sentinel->masters[database];
     struct sentinel_facts facts;
 
     ASSERT(database < LIMIT_DATABASES);
@@ -264,8 +264,8 @@ static bool update_all(struct clients *c)
         if (named & 1u << database)
             update(c, database);
         else
-            c->sentinel.masters[database] = (struct sentinel_master){0};
-        settled &= c->sentinel.masters[database].choice.verdict != SENTINEL_PENDING;
+            c->sentinel->masters[database] = (struct sentinel_master){0};
+        settled &= c->sentinel->masters[database].choice.verdict != SENTINEL_PENDING;
     }
     return settled;
 }
@@ -273,7 +273,7 @@ static bool update_all(struct clients *c)
 static void on_timer(void *arg)
 {
     struct clients *c = arg;
-    struct sentinel *s = &c->sentinel;
+    struct sentinel *s = c->sentinel;
 
     if (s->listeners == 0 && c->engine->now_us > s->asked_us + FOLLOW_US) {
         memset(s->masters, 0, sizeof s->masters);
@@ -286,8 +286,8 @@ static void on_timer(void *arg)
 
 static void follow(struct clients *c)
 {
-    if (!c->sentinel.timer.armed)
-        loop_arm(c->loop, &c->sentinel.timer, loop_now_us(c->loop), on_timer, c);
+    if (!c->sentinel->timer.armed)
+        loop_arm(c->loop, &c->sentinel->timer, loop_now_us(c->loop), on_timer, c);
 }
 
 const struct sentinel_master *sentinel_locate(struct conn *conn, const struct sentinel_name *name)
@@ -298,15 +298,15 @@ const struct sentinel_master *sentinel_locate(struct conn *conn, const struct se
     conn->asked_sentinel = true;
     if (conn->port != CLIENTS_SENTINEL)
         pubsub_note_sentinel(c->engine->pubsub);
-    c->sentinel.asked_us = c->engine->now_us;
+    c->sentinel->asked_us = c->engine->now_us;
     follow(c);
     update(c, database);
-    return &c->sentinel.masters[database];
+    return &c->sentinel->masters[database];
 }
 
 int sentinel_promote(struct clients *c, uint32_t database)
 {
-    struct sentinel_master *m = &c->sentinel.masters[database];
+    struct sentinel_master *m = &c->sentinel->masters[database];
     struct sentinel_facts facts;
 
     gather(c->engine, database, m, &facts);
@@ -317,7 +317,7 @@ const struct member *sentinel_reported_master(const struct clients *c)
 {
     const struct engine *e = c->engine;
     uint32_t database = sentinel_database_of(e, &e->conf.sentinel_names.at[0]);
-    const struct sentinel_master *m = &c->sentinel.masters[database];
+    const struct sentinel_master *m = &c->sentinel->masters[database];
 
     if (!engine_has_ring(e) || e->index == NULL)
         return NULL;
@@ -346,17 +346,17 @@ void sentinel_subscribed(struct conn *conn, enum pubsub_kind kind, struct slice 
         !wants_events(conn, kind, name, true))
         return;
     conn->sentinel_listener = true;
-    conn->clients->sentinel.listeners++;
+    conn->clients->sentinel->listeners++;
     follow(conn->clients);
 }
 
 void sentinel_forget(struct conn *conn)
 {
-    ASSERT(conn->clients->sentinel.listeners >= conn->sentinel_listener);
-    conn->clients->sentinel.listeners -= conn->sentinel_listener;
+    ASSERT(conn->clients->sentinel->listeners >= conn->sentinel_listener);
+    conn->clients->sentinel->listeners -= conn->sentinel_listener;
 }
 
 bool sentinel_is_settled(struct clients *c)
 {
-    return !c->sentinel.timer.armed || update_all(c);
+    return !c->sentinel->timer.armed || update_all(c);
 }

@@ -32,10 +32,6 @@ struct sentinel {
     struct loop_timer timer; /* armed while the masters are followed */
     uint64_t asked_us;       /* when a client last asked for a master */
     uint32_t listeners;      /* connections that have subscribed to events */
-
-    /* Clients of sentinel_port may have no password, so they share neither of these with the others. */
-    struct acl acl; /* only the default user, with sentinel_password */
-    struct pubsub *pubsub;
 };
 
 /* Takes `pubsub` over, also on error; NULL is an error. -ERR_NOMEM. */

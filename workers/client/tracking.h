@@ -9,20 +9,10 @@
 #include "core/linearizable/group/group_set.h"
 #include "core/linearizable/waiters/group_patterns.h"
 #include "ipc/loop.h"
+#include "workers/client/conn.h"
 #include "workers/tracking/tracking_table.h"
 
 struct call;
-struct clients;
-struct conn;
-struct pending;
-
-enum tracking_mode {
-    TRACKING_OFF,
-    TRACKING_DEFAULT,
-    TRACKING_OPTIN,
-    TRACKING_OPTOUT,
-    TRACKING_BCAST
-};
 
 struct tracking_prefix {
     struct tracking_prefix *next;
@@ -31,35 +21,6 @@ struct tracking_prefix {
     uint32_t number; /* from 1, within its connection */
     uint32_t len;
     uint8_t bytes[];
-};
-
-/* Of one connection. All zero is off. */
-struct tracking_client {
-    enum tracking_mode mode;
-    bool noloop;
-    bool caching;  /* CLIENT CACHING applies to the next command or transaction */
-    bool followed; /* the leader reports the changes of what the current command reads */
-    LIST_ENTRY(conn) link;
-
-    uint16_t
-        databases; /* without BCAST; bit d: it may have cached keys of the linearizable database d */
-    bool unconfirmed; /* with BCAST: it has got its OK before all leaders reported to this worker */
-    uint64_t flushed_us; /* of its last null invalidation for a flush; 0 after any command */
-    struct tracking_reader *reader;
-    struct tracking_prefix *prefixes;
-
-    struct buf queue;   /* invalidations, as tracking_send.c encodes them */
-    struct buf blocked; /* those that follow the reply to a blocking read */
-
-    /* REDIRECT. */
-    uint64_t target;     /* a client ID; 0: none */
-    bool broken;         /* the target has gone */
-    struct buf outgoing; /* taken from `queue`; it waits until conn->replied reaches `barrier` */
-    uint64_t barrier;
-    const struct pending
-        *delivery; /* the target's worker has not confirmed the start of `outgoing` yet */
-    bool asked;    /* CLIENT TRACKING has asked another worker for `found` */
-    uint64_t found;
 };
 
 /* Of one worker. */

@@ -3,6 +3,7 @@
 #define CLOCKWISE_WORKERS_CLIENT_TRACKING_IMPL_H
 
 #include "workers/client/call.h"
+#include "workers/client/tracking.h"
 
 /* tracking_leaders.c */
 

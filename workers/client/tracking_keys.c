@@ -22,7 +22,7 @@
 static void set_following(struct conn *conn, uint32_t database, bool follows)
 {
     struct tracking_client *t = &conn->tracking;
-    uint32_t *readers = &conn->clients->tracking.readers[database];
+    uint32_t *readers = &conn->clients->tracking->readers[database];
 
     if ((t->databases >> database & 1) == follows)
         return;
@@ -39,12 +39,12 @@ static uint64_t table_budget(const struct clients *c)
 {
     const struct engine *e = c->engine;
     uint64_t share = e->conf.output_total, used = c->output_bytes;
-    uint64_t average = (used + c->tracking.other_output_bytes) / (e->workers > 1 ? e->workers : 1);
+    uint64_t average = (used + c->tracking->other_output_bytes) / (e->workers > 1 ? e->workers : 1);
 
     if (share == 0)
         return SIZE_MAX;
     used = used > average ? used : average;
-    used = (used > share / 2 ? used : share / 2) + c->tracking.prefix_bytes;
+    used = (used > share / 2 ? used : share / 2) + c->tracking->prefix_bytes;
     return used + LEAST_TABLE_BYTES < share ? share - used : LEAST_TABLE_BYTES;
 }
 
@@ -56,7 +56,7 @@ static void trim_due(void *clients)
 void tracking_trim(struct clients *c)
 {
     const struct engine *e = c->engine;
-    struct tracking *all = &c->tracking;
+    struct tracking *all = c->tracking;
     size_t of_node = e->conf.tracked_keys != 0 ? e->conf.tracked_keys : LIMIT_TRACKING_KEYS;
     size_t keys = e->workers > 1 ? (of_node + e->workers - 1) / e->workers : of_node;
     size_t bytes = table_budget(c);
@@ -70,7 +70,7 @@ void tracking_trim(struct clients *c)
 
 static void forget_keys(struct conn *conn)
 {
-    tracking_table_drop(&conn->clients->tracking.table, &conn->tracking.reader);
+    tracking_table_drop(&conn->clients->tracking->table, &conn->tracking.reader);
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++)
         set_following(conn, database, false);
 }
@@ -147,7 +147,7 @@ static void invalidate_database(struct clients *c, uint32_t database, bool flush
 {
     struct conn *conn;
 
-    LIST_FOREACH (conn, &c->tracking.clients, tracking.link) {
+    LIST_FOREACH (conn, &c->tracking->clients, tracking.link) {
         if (!must_drop_cache(conn, database, flushed))
             continue;
         tracking_invalidate_all(conn);
@@ -159,7 +159,7 @@ static void invalidate_database(struct clients *c, uint32_t database, bool flush
 void tracking_on_access(struct clients *c, uint32_t database, enum data_access kind, uint64_t token,
                         struct slice key)
 {
-    struct tracking *all = &c->tracking;
+    struct tracking *all = c->tracking;
     struct conn *conn = pending_part(&c->pending, token, &(uint32_t){0})
                             ? pending_of(&c->pending, token)->conn
                             : NULL;
@@ -249,7 +249,7 @@ size_t tracking_prefix_bytes(size_t len)
 
 uint64_t tracking_prefix_room(const struct clients *c)
 {
-    uint64_t most = c->engine->conf.output_total / 4, used = c->tracking.prefix_bytes;
+    uint64_t most = c->engine->conf.output_total / 4, used = c->tracking->prefix_bytes;
 
     return most == 0 ? UINT64_MAX : most > used ? most - used : 0;
 }
@@ -273,20 +273,20 @@ bool tracking_add_prefix(struct conn *conn, struct slice bytes)
         *end++ = prefix->bytes[i] = bytes.data[i];
     }
     *end++ = '*';
-    prefix->pattern = group_patterns_add(&conn->clients->tracking.prefixes,
+    prefix->pattern = group_patterns_add(&conn->clients->tracking->prefixes,
                                          slice_of(pattern, (size_t)(end - pattern)), prefix);
     if (prefix->pattern == NULL) {
         free(prefix);
         return false;
     }
     t->prefixes = prefix;
-    conn->clients->tracking.prefix_bytes += tracking_prefix_bytes(bytes.len);
+    conn->clients->tracking->prefix_bytes += tracking_prefix_bytes(bytes.len);
     return true;
 }
 
 void tracking_start(struct conn *conn, enum tracking_mode mode)
 {
-    struct tracking *all = &conn->clients->tracking;
+    struct tracking *all = conn->clients->tracking;
     struct tracking_client *t = &conn->tracking;
 
     ASSERT(mode != TRACKING_OFF);
@@ -305,7 +305,7 @@ void tracking_start(struct conn *conn, enum tracking_mode mode)
 
 void tracking_stop(struct conn *conn)
 {
-    struct tracking *all = &conn->clients->tracking;
+    struct tracking *all = conn->clients->tracking;
     struct tracking_client *t = &conn->tracking;
 
     if (t->mode == TRACKING_OFF)
@@ -330,13 +330,13 @@ void tracking_tick(struct clients *c)
 {
     struct conn *conn;
 
-    if (c->tracking.client_count == 0)
+    if (c->tracking->client_count == 0)
         return;
-    c->tracking.other_output_bytes = c->engine->other_workers_output(c->engine->arg);
+    c->tracking->other_output_bytes = c->engine->other_workers_output(c->engine->arg);
     tracking_leaders_update(c); /* the node may have joined a cluster since */
     bool confirmed = tracking_leaders_confirmed(c);
 
-    LIST_FOREACH (conn, &c->tracking.clients, tracking.link) {
+    LIST_FOREACH (conn, &c->tracking->clients, tracking.link) {
         if (conn->tracking.unconfirmed ||
             (conn->tracking.prefixes != NULL && !database_is_linearizable(conn)))
             tracking_invalidate_all(conn);
@@ -349,12 +349,12 @@ void tracking_tick(struct clients *c)
 
 void tracking_open(struct clients *c)
 {
-    tracking_table_open(&c->tracking.table, invalidate, rand_id());
+    tracking_table_open(&c->tracking->table, invalidate, rand_id());
 }
 
 void tracking_close(struct clients *c)
 {
-    ASSERT(c->tracking.client_count == 0);
-    loop_disarm(c->loop, &c->tracking.trim);
-    tracking_table_close(&c->tracking.table);
+    ASSERT(c->tracking->client_count == 0);
+    loop_disarm(c->loop, &c->tracking->trim);
+    tracking_table_close(&c->tracking->table);
 }

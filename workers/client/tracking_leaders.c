@@ -14,7 +14,7 @@ bool tracking_leaders_report(const struct engine *e)
 /* A leader's filter has only the names that were read in its own database. Every mode reports flushes. */
 static enum group_track mode_of(const struct clients *c, uint32_t database)
 {
-    const struct tracking *all = &c->tracking;
+    const struct tracking *all = c->tracking;
     struct ring_groups groups = engine_groups(c->engine);
 
     if (all->client_count == 0 || !group_exists(&groups, database))
@@ -33,9 +33,9 @@ void tracking_leaders_update(struct clients *c)
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
         enum group_track mode = mode_of(c, database);
 
-        if (mode == c->tracking.modes[database])
+        if (mode == c->tracking->modes[database])
             continue;
-        c->tracking.modes[database] = mode;
+        c->tracking->modes[database] = mode;
         for (uint32_t shard = 0; shard < engine_shards(e, database); shard++)
             group_set_track(e->group_set, group_of_shard(database, shard), mode);
     }
@@ -46,7 +46,7 @@ bool tracking_leaders_confirmed(const struct clients *c)
     const struct engine *e = c->engine;
 
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
-        if (c->tracking.modes[database] == GROUP_TRACK_OFF)
+        if (c->tracking->modes[database] == GROUP_TRACK_OFF)
             continue;
         for (uint32_t shard = 0; shard < engine_shards(e, database); shard++)
             if (!group_set_track_confirmed(e->group_set, group_of_shard(database, shard)))
@@ -62,7 +62,7 @@ bool tracking_leaders_await(struct conn *conn)
     if (tracking_leaders_confirmed(c))
         return true;
     if (!tracking_leaders_report(c->engine) ||
-        c->engine->now_us >= c->tracking.subscribed_us + CONFIRM_US) {
+        c->engine->now_us >= c->tracking->subscribed_us + CONFIRM_US) {
         conn->tracking.unconfirmed = conn->tracking.mode == TRACKING_BCAST;
         return true;
     }

@@ -6,6 +6,7 @@
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_timing.h"
 #include "workers/client/call.h"
+#include "workers/client/key_order.h"
 #include "workers/client/key_order_impl.h"
 
 /* A batch's token is this plus its key's index. It lies between those of the pending table and those of read_share.c. */
@@ -16,7 +17,7 @@
 struct slice update_batch_encode(const struct call *call, const struct key_use *use,
                                  const struct pending *p)
 {
-    struct buf *out = &call->clients->order.batch;
+    struct buf *out = &call->clients->order->batch;
     uint64_t flags = call->command->flags;
 
     /* SET and its relatives can choose their own quorums, and need no read. */
@@ -80,7 +81,7 @@ static uint32_t dissolve(struct key_use *use)
 
 static int assemble(struct clients *c, struct key_use *use, uint32_t length, struct msg_PUT *put)
 {
-    struct buf *out = &c->order.batch;
+    struct buf *out = &c->order->batch;
     struct key_wait *w = use->first;
     size_t key_len = w->put.key.len;
 
@@ -107,7 +108,7 @@ int update_batch_send(struct clients *c, struct key_use *use)
 {
     const struct engine *e = c->engine;
     struct msg_PUT put = {.op = PUT_UPDATE};
-    uint64_t token = FIRST_TOKEN + (uint64_t)(use - c->order.use);
+    uint64_t token = FIRST_TOKEN + (uint64_t)(use - c->order->use);
 
     ASSERT(use->in_turn && key_wait_is_update(use->first) && !use->first->in_batch);
     if (use->running > 0)
@@ -217,9 +218,9 @@ static void pass_replies(struct clients *c, struct key_use *use, const struct co
 
 bool update_batch_answer(struct clients *c, uint64_t token, const struct coord_reply *answer)
 {
-    if (token - FIRST_TOKEN > c->order.taken)
+    if (token - FIRST_TOKEN > c->order->taken)
         return false;
-    struct key_use *use = &c->order.use[token - FIRST_TOKEN];
+    struct key_use *use = &c->order->use[token - FIRST_TOKEN];
 
     ASSERT(use->running == 1 && awaits_reply(use));
     if (was_refused(answer))

@@ -3,7 +3,6 @@
 #define CLOCKWISE_WORKERS_CMD_H
 
 #include "workers/client/call.h"
-#include "workers/database/database_update.h"
 
 /* The Redis whose command set and replies clients may expect. */
 #define CMD_REDIS_VERSION "7.4.0"
@@ -46,27 +45,6 @@ void cmd_sentinel_write_link(struct resp_out *text, const struct engine *e,
 /* cmd_admin.c: send a request to gossipd (gossipd/admin/admin.h). If that has failed, cmd_admin_failed() replies the error. */
 enum call_result cmd_admin_send(struct call *call, struct slice words, pending_answer_fn *answer);
 bool cmd_admin_failed(struct pending *p, const struct coord_reply *answer, struct resp_out *out);
-
-/* cmd_mergeable.c and cmd_mergeable_read.c */
-
-/* Run a command of core/linearizable/data in the available database, on the keys' values or on its first key. */
-enum call_result cmd_mergeable_read(struct call *call);
-enum call_result cmd_mergeable_write(struct call *call);
-
-/* A read of one key. Unless that is paged, `finish` replies. It finds the object in p->parts, if there is one. */
-enum call_result cmd_mergeable_read_with(struct call *call, pending_finish_fn *finish);
-
-/* Append the command as a data request with these options. */
-int cmd_mergeable_encode(const struct call *call, uint8_t options, struct buf *request);
-
-/* Why the available database refuses this line of a CMD_MERGEABLE command, as an error reply. NULL if it does not. */
-const char *cmd_mergeable_refusal(const struct call *call, char text[CALL_ERROR_SIZE]);
-
-/* Why this key cannot have a mergeable type, as part of an error text. NULL if it can. */
-const char *cmd_mergeable_unavailable(const struct engine *e, struct slice key);
-
-/* Can this command line be a part of an update? */
-bool cmd_mergeable_runs(const struct call *call);
 
 /* The password, which is empty or a hash, for the default user: see catalog_wait_change_step(). */
 enum call_result cmd_acl_set_password(struct call *call, const char *password);

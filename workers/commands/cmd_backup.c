@@ -7,7 +7,9 @@
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_place.h"
 #include "workers/catalog/scripts.h"
+#include "workers/client/call_key.h"
 #include "workers/commands/cmd.h"
+#include "workers/commands/cmd_mergeable.h"
 #include "workers/database/database.h"
 
 /* Of the subcommands and their replies. */

@@ -1,7 +1,9 @@
 /* Commands about the connection itself: PING, HELLO, AUTH and the like. Runs in workers. */
 #include "workers/client/catalog_wait.h"
 #include "workers/client/health_check.h"
+#include "workers/client/monitor.h"
 #include "workers/client/rescue.h"
+#include "workers/client/tracking.h"
 #include "workers/commands/cmd.h"
 
 #include <stdio.h>

@@ -2,7 +2,8 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "core/available/object/object_mergeable.h"
-#include "workers/commands/cmd.h"
+#include "workers/client/call.h"
+#include "workers/client/call_key.h"
 #include "workers/commands/expiry.h"
 
 #include <stdio.h>

@@ -2,7 +2,7 @@
  * held for whom. Every worker that may know is asked, and whoever does not answer soon is said not to
  * have. Runs in workers. */
 #include "core/ring/endpoint.h"
-#include "workers/commands/cmd.h"
+#include "workers/client/call.h"
 
 #include "base/check.h"
 #include "base/err.h"

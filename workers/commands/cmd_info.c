@@ -4,6 +4,7 @@
 #include "core/degraded/degraded.h"
 #include "shm/group_text.h"
 #include "workers/client/health_check.h"
+#include "workers/client/sentinel.h"
 #include "workers/client/spread.h"
 #include "workers/commands/cmd.h"
 #include "workers/database/database.h"

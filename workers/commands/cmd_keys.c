@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_key.h"
 #include "workers/client/call.h"
+#include "workers/client/call_key.h"
 #include "workers/commands/expiry.h"
 
 /* --- counting over many keys --- */

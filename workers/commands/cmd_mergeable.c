@@ -1,12 +1,13 @@
 /* Commands on counters, hashes, sets and sorted sets in the available database. A write runs at the key's
  * coordinator. Reads are in cmd_mergeable_read.c. Both run core/available/update. */
+#include "workers/commands/cmd_mergeable.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/varint.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
-#include "workers/commands/cmd.h"
 #include "workers/database/database.h"
+#include "workers/database/database_update.h"
 #include "workers/database/relaxed.h"
 
 #include <stdio.h>

@@ -10,9 +10,12 @@
 #include "core/available/update/update.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
-#include "workers/commands/cmd.h"
+#include "workers/client/call_key.h"
+#include "workers/client/key_order.h"
+#include "workers/commands/cmd_mergeable.h"
 #include "workers/commands/combine.h"
 #include "workers/database/database.h"
+#include "workers/database/database_update.h"
 
 #include <stdlib.h>
 

@@ -6,6 +6,7 @@
  *   p->index   one struct early for each key */
 #include "base/err.h"
 #include "workers/client/call.h"
+#include "workers/client/call_key.h"
 
 #include <stdlib.h>
 

@@ -4,6 +4,8 @@
 
 #include "base/err.h"
 #include "core/linearizable/data/rdb_string.h"
+#include "workers/client/call_key.h"
+#include "workers/commands/cmd_mergeable.h"
 #include "workers/commands/expiry.h"
 #include "workers/database/database.h"
 

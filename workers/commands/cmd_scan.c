@@ -1,6 +1,6 @@
 /* Commands that look for keys in the whole cluster: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHALL, and those of a
  * slot. Runs in workers. In a linearizable database only cluster clients get here, if it has shards. */
-#include "workers/commands/cmd.h"
+#include "workers/client/call.h"
 
 #include "base/err.h"
 #include "core/available/object/mergeable.h"

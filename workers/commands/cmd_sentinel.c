@@ -4,6 +4,7 @@
 #include "base/glob.h"
 #include "core/ring/endpoint.h"
 #include "workers/client/health_check.h"
+#include "workers/client/sentinel.h"
 #include "workers/commands/cluster_map.h"
 #include "workers/commands/cmd.h"
 

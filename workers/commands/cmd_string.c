@@ -1,8 +1,10 @@
 /* Commands on values: GET, SET and their relatives. Runs in workers. */
 #include "base/err.h"
 #include "core/linearizable/data/data_call.h"
+#include "workers/client/call.h"
+#include "workers/client/call_key.h"
 #include "workers/client/spread.h"
-#include "workers/commands/cmd.h"
+#include "workers/commands/cmd_mergeable.h"
 #include "workers/commands/expiry.h"
 #include "workers/database/database.h"
 #include "workers/database/relaxed.h"

@@ -78,7 +78,7 @@ static bool prefixes_are_valid(struct call *call, const struct options *o)
     const struct tracking_prefix *old = call->conn->tracking.prefixes;
     bool fit =
         (old != NULL ? old->number : 0) + o->prefix_count <= LIMIT_TRACKING_PREFIXES &&
-        call->clients->tracking.prefixes.count + o->prefix_count <= LIMIT_TRACKING_ALL_PREFIXES;
+        call->clients->tracking->prefixes.count + o->prefix_count <= LIMIT_TRACKING_ALL_PREFIXES;
 
     for (uint32_t i = 0; fit && i < o->prefix_count; i++)
         fit = call->argv[o->prefixes[i]].len <= LIMIT_TRACKING_PREFIX;

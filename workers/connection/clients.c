@@ -8,13 +8,18 @@
 #include "base/rand.h"
 #include "ipc/accept.h"
 #include "workers/client/conn.h"
+#include "workers/client/key_order.h"
 #include "workers/client/key_walk.h"
+#include "workers/client/monitor.h"
 #include "workers/client/read_share.h"
 #include "workers/client/rescue.h"
+#include "workers/client/sentinel.h"
 #include "workers/client/spread.h"
+#include "workers/client/tracking.h"
 #include "workers/commands/cmd.h"
 #include "workers/connection/conn_turn.h"
 #include "workers/database/database.h"
+#include "workers/database/database_update.h"
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
@@ -34,6 +39,15 @@
 #define BALANCE_US          5000
 #define BALANCE_PATIENCE_US 100000
 #define BALANCE_BACKOFF_US  900000
+
+/* One allocation. `clients` comes first, so it is freed by its own address. */
+struct client_side {
+    struct clients clients;
+    struct monitor monitor;
+    struct tracking tracking;
+    struct sentinel sentinel;
+    struct key_order order;
+};
 
 static void review_balance(struct clients *c);
 static void flush_turn(void *arg);
@@ -67,11 +81,17 @@ static bool before_sleep(void *arg)
 
 int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
 {
-    struct clients *c = calloc(1, sizeof *c);
+    struct client_side *all = calloc(1, sizeof *all);
 
     *out = NULL;
-    if (c == NULL)
+    if (all == NULL)
         return -ERR_NOMEM;
+    struct clients *c = &all->clients;
+
+    c->monitor = &all->monitor;
+    c->tracking = &all->tracking;
+    c->sentinel = &all->sentinel;
+    c->order = &all->order;
     c->loop = loop;
     c->engine = engine;
     c->hooks = (struct clients_hooks){flush_turn, retry_due, clients_users_changed, spread_ops,
@@ -97,7 +117,7 @@ int clients_open(struct clients **out, struct loop *loop, struct engine *engine)
     resp_init(&c->discard);
     buf_init(&c->request, LIMIT_GROUP_LARGE);
     activity_init(&c->activity);
-    monitor_open(&c->monitor);
+    monitor_open(c->monitor);
     tracking_open(c);
     backlog_open(&c->backlog);
     c->capacity = UINT64_MAX;
@@ -561,7 +581,7 @@ static void flush_turn(void *arg)
         conn_flush(conn);
     }
     enforce_output_total(c);
-    if (c->tracking.client_count > 0)
+    if (c->tracking->client_count > 0)
         tracking_trim(c);
 }
 
@@ -680,8 +700,7 @@ static void tick_due(void *arg)
         if (timeout_us == 0 || now <= conn->active_us + timeout_us)
             break;
         if (conn->owed == 0 && conn->stall != CONN_WALK && conn->stall != CONN_GROUP &&
-            conn->stall != CONN_BATCH && !monitor_is_watcher(c, conn) &&
-            conn->subscriber.total == 0)
+            conn->stall != CONN_BATCH && !conn->monitors && conn->subscriber.total == 0)
             conn_doom(conn);
     }
     if (c->stats.connected > 0)
@@ -711,5 +730,5 @@ void clients_drain(struct clients *c)
 
 bool clients_drained(const struct clients *c)
 {
-    return c->draining && c->stats.connected == 0 && c->order.bytes == 0;
+    return c->draining && c->stats.connected == 0 && c->order->bytes == 0;
 }

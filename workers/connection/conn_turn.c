@@ -4,7 +4,9 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "workers/client/key_order.h"
 #include "workers/client/read_batch.h"
+#include "workers/client/tracking.h"
 #include "workers/database/database.h"
 
 #include <stdlib.h>

@@ -11,6 +11,7 @@
 #include "core/linearizable/group/group_place.h"
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
+#include "workers/client/tracking.h"
 #include "workers/database/scripts_request.h"
 
 #include <stdio.h>
@@ -624,10 +625,6 @@ static enum call_result run_in_named_shard(struct call *call, uint32_t i)
 
 enum call_result database_run(struct call *call)
 {
-    if (call->conn->batch != NULL && call->argc == 2 &&
-        call_get_batched(call, &(struct msg_GET){.key = call->argv[1]}, database_answer_command, 0,
-                         0))
-        return CALL_DONE;
     char text[CALL_ERROR_SIZE];
     const char *refusal = database_refusal(call, text);
 

@@ -192,10 +192,6 @@ enum call_result database_send_step(const struct call *call, const struct databa
                                     uint32_t flags, pending_answer_fn *answer, uint32_t argc,
                                     const struct slice *argv);
 
-/* database_gets.c. The outcome comes through read_batch_receive_replies(), perhaps at once. False: none will come, and the
- * connection may have been stalled for another reason. */
-bool database_send_gets(struct conn *conn, const struct read_batch_gets *gets);
-
 /* Must the next request for this group wait? The group has a row. */
 bool clients_group_is_full(const struct clients *c, struct group_id group);
 

@@ -2,6 +2,7 @@
 #include "workers/database/database_update.h"
 
 #include "base/err.h"
+#include "workers/client/call_key.h"
 #include "workers/database/database.h"
 
 #define REQUEST_KEEP ((size_t)64 << 10)

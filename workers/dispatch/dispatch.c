@@ -3,7 +3,10 @@
 
 #include "base/log.h"
 #include "workers/client/command_clock.h"
+#include "workers/client/monitor.h"
+#include "workers/client/read_batch.h"
 #include "workers/client/route.h"
+#include "workers/client/tracking.h"
 #include "workers/database/database.h"
 #include "workers/table/command_refused.h"
 
@@ -103,6 +106,16 @@ static enum call_result reject_while_subscribed(struct call *call)
     return reject(call, text);
 }
 
+/* A batch may have fetched the reply to a GET already. */
+static enum call_result run_linearizable(struct call *call)
+{
+    if (call->conn->batch != NULL && call->argc == 2 &&
+        call_get_batched(call, &(struct msg_GET){.key = call->argv[1]}, database_answer_command, 0,
+                         0))
+        return CALL_DONE;
+    return database_run(call);
+}
+
 /* A command that has replied at once has ended. */
 enum call_result command_execute(struct call *call)
 {
@@ -111,10 +124,10 @@ enum call_result command_execute(struct call *call)
 
     call->begun = call->conn->gather != NULL;
     enum call_result result =
-        database_is_linearizable(call->conn) ? database_run(call) : call->command->run(call);
+        database_is_linearizable(call->conn) ? run_linearizable(call) : call->command->run(call);
     if (result == CALL_DONE && conn_tracks(call->conn))
         tracking_note_command(call);
-    if (result == CALL_DONE && monitor_wanted(&c->monitor, c->engine->now_us))
+    if (result == CALL_DONE && monitor_wanted(c->monitor, c->engine->now_us))
         monitor_note(call);
     if (result == CALL_DONE && !call->begun)
         command_ended_at_once(call, c->stats.command_errors != errors);

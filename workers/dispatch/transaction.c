@@ -8,9 +8,13 @@
 #include "workers/catalog/scripts.h"
 #include "workers/client/command_clock.h"
 #include "workers/client/conn_impl.h"
+#include "workers/client/monitor.h"
+#include "workers/client/tracking.h"
 #include "workers/commands/cmd.h"
+#include "workers/commands/cmd_mergeable.h"
 #include "workers/database/database.h"
 #include "workers/database/database_info.h"
+#include "workers/database/database_update.h"
 #include "workers/database/relaxed.h"
 #include "workers/dispatch/transaction_split.h"
 #include "workers/pubsub/pubsub.h"
@@ -591,7 +595,7 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
 /* For a command that has run at the leader or the coordinator. */
 static void note_remote(const struct call *call)
 {
-    if (monitor_wanted(&call->clients->monitor, call->engine->now_us))
+    if (monitor_wanted(call->clients->monitor, call->engine->now_us))
         monitor_note(call);
     if (conn_tracks(call->conn))
         tracking_note_command(call);
@@ -599,7 +603,7 @@ static void note_remote(const struct call *call)
 
 static void note_all_remote(struct call *call)
 {
-    if (!monitor_wanted(&call->clients->monitor, call->engine->now_us) && !conn_tracks(call->conn))
+    if (!monitor_wanted(call->clients->monitor, call->engine->now_us) && !conn_tracks(call->conn))
         return;
     struct cursor at = cursor_open(call);
     while (cursor_next(&at))

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
 #include "ipc/resp_split.h"
+#include "workers/client/call_key.h"
 #include "workers/database/database.h"
 #include "workers/database/relaxed.h"
 

@@ -18,7 +18,7 @@
 #include "store/group/group_store.h"
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
-#include "workers/catalog/catalog_host.h"
+#include "workers/client/tracking.h"
 #include "workers/database/database.h"
 #include "workers/group/group_report.h"
 #include "workers/script/script_runner.h"
@@ -487,7 +487,7 @@ static void on_recovery(void *arg, uint32_t events)
     if (!recover_request_receive(h->recovery_fd, &recovery))
         return;
     if (recovery.group == RECOVER_CATALOG) {
-        catalog_host_force(h->w, recovery.era);
+        h->w->on_catalog_recovery(h->w, recovery.era);
         return;
     }
     struct group_id group = group_id(recovery.group);

@@ -9,6 +9,7 @@
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
 #include "store/pages.h"
+#include "workers/client/key_order.h"
 #include "workers/link/link_set.h"
 #include "workers/replica/handoff_host.h"
 #include "workers/replica/vnode_host.h"
@@ -157,7 +158,7 @@ static void host_reply(void *arg, uint64_t token, const struct coord_reply *repl
 {
     struct worker *w = arg;
 
-    clients_reply(w->clients, token, reply);
+    key_order_reply(w->clients, token, reply);
 }
 
 /* An event of the core and the counter of the same meaning have one name. */

@@ -17,6 +17,7 @@
 #include "workers/client/catalog_wait.h"
 #include "workers/client/clients.h"
 #include "workers/client/engine.h"
+#include "workers/client/key_order.h"
 #include "workers/connection/connection.h"
 
 #include <assert.h>
@@ -102,7 +103,7 @@ static inline void fake_answer(struct fake *f, uint64_t token, struct coord_repl
     if (f->room != UINT32_MAX)
         f->room--;
     if (!f->defer) {
-        clients_reply(f->clients, token, reply);
+        key_order_reply(f->clients, token, reply);
         return;
     }
     assert(f->queued < sizeof f->queue / sizeof *f->queue);
@@ -122,7 +123,7 @@ static inline void fake_deliver(struct fake *f, uint32_t i)
     assert(i < f->queued);
     struct fake_answer a = f->queue[i];
     memmove(&f->queue[i], &f->queue[i + 1], (--f->queued - i) * sizeof a);
-    clients_reply(f->clients, a.token, &a.reply);
+    key_order_reply(f->clients, a.token, &a.reply);
     free(a.object);
 }
 

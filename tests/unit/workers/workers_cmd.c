@@ -466,7 +466,7 @@ static void the_largest_unread_output_goes_first(void **state)
     struct coord_reply reply = {.object = slice_of(buf_head(&e->object), buf_len(&e->object))};
     while (fake->queued > 0) {
         uint64_t token = fake->queue[0].token;
-        clients_reply(fake->clients, token, &reply);
+        key_order_reply(fake->clients, token, &reply);
         fake_deliver(fake, 0);
     }
     turn();

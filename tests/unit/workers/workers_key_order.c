@@ -182,11 +182,11 @@ static void what_waits_takes_bounded_memory(void **state)
             ssize_t n = write(fd, value + at, SIZE + 2 - at);
             at += n > 0 ? (size_t)n : 0;
             loop_turn(loop, 0);
-            assert_true(fake->clients->order.bytes <= LIMIT_CLIENT_WAITING);
+            assert_true(fake->clients->order->bytes <= LIMIT_CLIENT_WAITING);
             assert_true(fake->clients->stats.buffer_bytes < LIMIT_CLIENT_WAITING + slack);
             if (conn->stall == CONN_ORDER) { /* there is no room for one more */
                 full++;
-                assert_true(fake->clients->order.bytes > LIMIT_CLIENT_WAITING - 2 * SIZE);
+                assert_true(fake->clients->order->bytes > LIMIT_CLIENT_WAITING - 2 * SIZE);
                 deliver_all();
                 replies += strlen(got(fd)) / 5;
             }
@@ -197,7 +197,7 @@ static void what_waits_takes_bounded_memory(void **state)
     assert_true(full > 0);
     assert_int_equal(replies, 1 + WRITES);
     assert_int_equal(fake->puts, 1 + WRITES);
-    assert_int_equal(fake->clients->order.bytes, 0);
+    assert_int_equal(fake->clients->order->bytes, 0);
 }
 
 static void reads_whose_turn_has_come_respect_what_the_client_may_leave_unread(void **state)
@@ -244,7 +244,7 @@ static void writes_that_wait_are_carried_out_after_the_client_has_gone(void **st
     assert_int_equal(fake->clients->stats.connected, 1);
     assert_int_equal(fake->clients->pending.taken_requests, 0);
     assert_int_equal(fake->clients->pending.taken_slots, 0);
-    assert_int_equal(fake->clients->order.bytes, 0);
+    assert_int_equal(fake->clients->order->bytes, 0);
     fake->defer = false;
     EXPECT("MGET a b c", "*3\r\n$1\r\n4\r\n$1\r\n3\r\n$1\r\n4\r\n");
 }
@@ -284,7 +284,7 @@ static void a_write_that_reads_first_runs_alone_even_after_its_client_has_gone(v
         fake->defer = false;
         EXPECT("GET a", "$1\r\n2\r\n");
         assert_int_equal(fake->clients->pending.taken_requests, 0);
-        assert_int_equal(fake->clients->order.bytes, 0);
+        assert_int_equal(fake->clients->order->bytes, 0);
     }
 }
 
@@ -435,7 +435,7 @@ static void random_pipelines_are_answered_as_if_each_command_came_alone(void **s
         }
         assert_string_equal(have, want);
         assert_int_equal(fake->clients->pending.taken_requests, 0);
-        assert_int_equal(fake->clients->order.bytes, 0);
+        assert_int_equal(fake->clients->order->bytes, 0);
         teardown(state);
         setup(state);
     }

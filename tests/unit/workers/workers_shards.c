@@ -1,6 +1,8 @@
 /* The client side of a sharded database: limits, errors and order. The fake shards execute nothing. */
 #include "tests/unit/kit/database_kit.h"
 
+#include "workers/client/tracking.h"
+
 #define OK     "+OK\r\n"
 #define SHARDS 8
 
