@@ -15,11 +15,11 @@
 #include "shm/worker_seg.h"
 #include "store/store.h"
 #include "workers/admin.h"
+#include "workers/available/replica/page_rate.h"
+#include "workers/available/replica/vnode_host.h"
 #include "workers/client/clients.h"
 #include "workers/client/engine.h"
 #include "workers/link/link_set.h"
-#include "workers/replica/page_rate.h"
-#include "workers/replica/vnode_host.h"
 #include "workers/roam.h"
 
 struct worker {
@@ -123,11 +123,11 @@ struct worker {
     uint64_t part_until_us, drained_from_us, drain_deadline_us;
     bool draining, listens;
 
-    /* For workers/replica/. The vnodes that a ring wanted have been made, or (not `all`) what could be. */
+    /* For workers/available/replica/. The vnodes that a ring wanted have been made, or (not `all`) what could be. */
     void (*on_vnodes_made)(struct worker *w);
     void (*on_missed_writes)(struct worker *w); /* worker_turn_missed() */
 
-    /* For workers/group/. gossipd asks for a forced recovery of the catalog. */
+    /* For workers/linearizable/group/. gossipd asks for a forced recovery of the catalog. */
     void (*on_catalog_recovery)(struct worker *w, uint32_t era);
 };
 

@@ -4,7 +4,7 @@
 #include "base/number.h"
 #include "core/linearizable/group/group_set.h"
 #include "store/group/group_store.h"
-#include "workers/group/group_host.h"
+#include "workers/linearizable/group/group_host.h"
 
 #include <malloc.h>
 

@@ -1,6 +1,6 @@
 /* Compaction of a worker's vnodes and group replicas: its settings, requests and counters. */
 #include "store/group/group_store.h"
-#include "workers/group/group_host.h"
+#include "workers/linearizable/group/group_host.h"
 #include "workers/worker.h"
 
 void worker_compact_configure(struct worker *w)

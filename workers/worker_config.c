@@ -3,9 +3,9 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/linearizable/data/data_event.h"
-#include "workers/client/sentinel.h"
-#include "workers/group/group_host.h"
-#include "workers/replica/handoff_host.h"
+#include "workers/available/replica/handoff_host.h"
+#include "workers/linearizable/group/group_host.h"
+#include "workers/services/sentinel.h"
 #include "workers/worker.h"
 
 #include <stdio.h>

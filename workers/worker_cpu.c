@@ -7,7 +7,7 @@
 #include "base/cpus.h"
 #include "base/log.h"
 #include "store/group/group_store.h"
-#include "workers/group/group_host.h"
+#include "workers/linearizable/group/group_host.h"
 
 #include <errno.h>
 #include <fcntl.h>

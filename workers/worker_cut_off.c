@@ -3,7 +3,7 @@
  *
  * A client stays if no other node can do better, that is, if the missing nodes are known to have exited. */
 #include "workers/client/conn.h"
-#include "workers/client/tracking.h"
+#include "workers/services/tracking.h"
 #include "workers/worker.h"
 
 /* A cut must outlast an election. Checks are counted, so that a stall of this worker does not add to the time. */

@@ -5,7 +5,7 @@
 #include "ipc/fd_budget.h"
 #include "store/group/group_store.h"
 #include "workers/connection/connection.h"
-#include "workers/group/group_host.h"
+#include "workers/linearizable/group/group_host.h"
 #include "workers/worker.h"
 
 #include <sys/resource.h>

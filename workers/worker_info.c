@@ -11,9 +11,9 @@
 #include "store/group/group_store.h"
 #include "store/lmdb/lmdb_written.h"
 #include "store/tally.h"
-#include "workers/client/tracking.h"
-#include "workers/group/group_host.h"
-#include "workers/replica/handoff_host.h"
+#include "workers/available/replica/handoff_host.h"
+#include "workers/linearizable/group/group_host.h"
+#include "workers/services/tracking.h"
 #include "workers/worker.h"
 #include "workers/worker_health.h"
 

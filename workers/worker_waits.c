@@ -2,7 +2,7 @@
 #include "core/available/coord/coord_waits.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "workers/client/conn.h"
-#include "workers/group/group_host.h"
+#include "workers/linearizable/group/group_host.h"
 #include "workers/worker.h"
 
 static void count_line(const struct conn_list *line, struct waits *waits)

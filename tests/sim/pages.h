@@ -34,7 +34,7 @@ bool pages_damage(struct sim *s, unsigned node, unsigned key);
 bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key);
 /* Does the node's object reach a page that it has lost? */
 bool pages_are_missing(struct sim *s, unsigned node, unsigned key);
-/* Start the repair of each key that lacks a root page, as workers/replica/root_check.h does after damage. */
+/* Start the repair of each key that lacks a root page, as workers/available/replica/root_check.h does after damage. */
 void pages_repair_roots(struct worker *w);
 /* A pull that has lost a message holds up its key until its timeout. May one have done so since then? */
 bool pages_pull_stalled_since(const struct sim *s, unsigned key, uint64_t since);

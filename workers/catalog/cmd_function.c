@@ -7,7 +7,7 @@
 #include "core/linearizable/data/rdb_string.h"
 #include "workers/catalog/functions_install.h"
 #include "workers/client/conn_impl.h"
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
 #include "workers/script/script_check.h"
 #include "workers/script/script_load.h"
 #include "workers/script/script_shebang.h"

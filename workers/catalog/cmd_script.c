@@ -4,10 +4,10 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "core/linearizable/data/data_request.h"
+#include "workers/available/order/database_update.h"
+#include "workers/available/order/relaxed.h"
 #include "workers/client/conn_impl.h"
-#include "workers/database/database.h"
-#include "workers/database/database_update.h"
-#include "workers/database/relaxed.h"
+#include "workers/linearizable/database/database.h"
 #include "workers/script/script_check.h"
 
 static enum call_result stall(struct call *call, enum conn_stall why)

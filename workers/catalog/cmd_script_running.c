@@ -4,11 +4,11 @@
 #include "base/err.h"
 #include "base/varint.h"
 #include "core/catalog/catalog_library.h"
+#include "workers/available/order/relaxed.h"
 #include "workers/catalog/scripts.h"
 #include "workers/client/call.h"
 #include "workers/client/conn_impl.h"
-#include "workers/database/database.h"
-#include "workers/database/relaxed.h"
+#include "workers/linearizable/database/database.h"
 
 #define NOT_BUSY "NOTBUSY No scripts in execution right now."
 

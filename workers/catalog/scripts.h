@@ -6,7 +6,7 @@
 #define CLOCKWISE_WORKERS_CATALOG_SCRIPTS_H
 
 #include "workers/client/call.h"
-#include "workers/database/scripts_request.h"
+#include "workers/linearizable/database/scripts_request.h"
 
 /* For commands with CMD_SCRIPT. */
 

@@ -46,7 +46,7 @@ struct conn_list {
     struct conn *first, *last;
 };
 
-/* Walks over keys, of one kind: those that are soon done do not wait for others (workers/client/key_walk.h). */
+/* Walks over keys, of one kind: those that are soon done do not wait for others (workers/available/scan/key_walk.h). */
 struct walkers {
     struct conn_list line; /* connections that wait for their turn */
     uint32_t lanes;        /* partitions that are looked through just now */

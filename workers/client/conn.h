@@ -62,7 +62,7 @@ struct conn_written {
     uint8_t copies; /* the fewest acknowledgements of a write in the available one; 0: no write */
 };
 
-/* What the connection has seen of the linearizable databases (workers/database/database_session.c). */
+/* What the connection has seen of the linearizable databases (workers/linearizable/database/database_session.c). */
 struct conn_session {
     bool readonly;               /* it has sent READONLY */
     uint16_t databases;          /* bit d: a leader of database d has answered it */
@@ -123,7 +123,7 @@ struct conn_block {
     struct loop_timer timer;
 };
 
-/* What waits of one connection (workers/client/key_order.h). All zero: nothing. */
+/* What waits of one connection (workers/available/order/key_order.h). All zero: nothing. */
 struct key_waits {
     struct key_use *first, *last; /* keys of which the turn of a request has come */
     uint32_t count;
@@ -141,7 +141,7 @@ enum tracking_mode {
     TRACKING_BCAST
 };
 
-/* Client tracking (workers/client/tracking.h). All zero is off. */
+/* Client tracking (workers/services/tracking.h). All zero is off. */
 struct tracking_client {
     enum tracking_mode mode;
     bool noloop;

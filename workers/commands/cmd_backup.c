@@ -6,11 +6,11 @@
 #include "core/available/pages/page.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_place.h"
+#include "workers/available/handlers/cmd_mergeable.h"
+#include "workers/available/order/call_key.h"
 #include "workers/catalog/scripts.h"
-#include "workers/client/call_key.h"
 #include "workers/commands/cmd.h"
-#include "workers/commands/cmd_mergeable.h"
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
 
 /* Of the subcommands and their replies. */
 #define BACKUP_INTERFACE 1

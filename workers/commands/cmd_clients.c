@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "workers/client/spread.h"
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
 #include "workers/resp/packed.h"
 
 #include <stdio.h>

@@ -8,8 +8,8 @@
 #include "base/number.h"
 #include "workers/client/catalog_wait.h"
 #include "workers/client/spread.h"
-#include "workers/database/database.h"
-#include "workers/database/database_info.h"
+#include "workers/linearizable/database/database.h"
+#include "workers/linearizable/database/database_info.h"
 #include "workers/resp/packed.h"
 
 #include <ctype.h>

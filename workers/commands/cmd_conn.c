@@ -1,10 +1,10 @@
 /* Commands about the connection itself: PING, HELLO, AUTH and the like. Runs in workers. */
 #include "workers/client/catalog_wait.h"
-#include "workers/client/health_check.h"
-#include "workers/client/monitor.h"
-#include "workers/client/rescue.h"
-#include "workers/client/tracking.h"
 #include "workers/commands/cmd.h"
+#include "workers/services/health_check.h"
+#include "workers/services/monitor.h"
+#include "workers/services/rescue.h"
+#include "workers/services/tracking.h"
 
 #include <stdio.h>
 

@@ -3,12 +3,12 @@
 #include "base/number.h"
 #include "core/degraded/degraded.h"
 #include "shm/group_text.h"
-#include "workers/client/health_check.h"
-#include "workers/client/sentinel.h"
 #include "workers/client/spread.h"
 #include "workers/commands/cmd.h"
-#include "workers/database/database.h"
-#include "workers/database/database_info.h"
+#include "workers/linearizable/database/database.h"
+#include "workers/linearizable/database/database_info.h"
+#include "workers/services/health_check.h"
+#include "workers/services/sentinel.h"
 
 #include <stdio.h>
 #include <unistd.h>

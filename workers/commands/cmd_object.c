@@ -4,10 +4,10 @@
 
 #include "base/err.h"
 #include "core/linearizable/data/rdb_string.h"
-#include "workers/client/call_key.h"
-#include "workers/commands/cmd_mergeable.h"
-#include "workers/commands/expiry.h"
-#include "workers/database/database.h"
+#include "workers/available/handlers/cmd_mergeable.h"
+#include "workers/available/handlers/expiry.h"
+#include "workers/available/order/call_key.h"
+#include "workers/linearizable/database/database.h"
 
 #include <malloc.h>
 

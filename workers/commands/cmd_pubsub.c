@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "base/rand.h"
 #include "workers/client/conn_impl.h"
-#include "workers/client/sentinel.h"
+#include "workers/services/sentinel.h"
 
 #define NOT_JOINED "CLUSTERDOWN this node has not joined a cluster yet"
 

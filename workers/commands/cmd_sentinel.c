@@ -3,10 +3,10 @@
 #include "base/err.h"
 #include "base/glob.h"
 #include "core/ring/endpoint.h"
-#include "workers/client/health_check.h"
-#include "workers/client/sentinel.h"
 #include "workers/commands/cluster_map.h"
 #include "workers/commands/cmd.h"
+#include "workers/services/health_check.h"
+#include "workers/services/sentinel.h"
 
 #include <stdio.h>
 

@@ -1,7 +1,7 @@
 /* Commands about the node: ROLE, TIME, LOLWUT. Runs in workers. */
 #include "base/clock.h"
-#include "workers/client/health_check.h"
 #include "workers/commands/cmd.h"
+#include "workers/services/health_check.h"
 
 #include <stdio.h>
 

@@ -1,6 +1,6 @@
 /* CW.SHARD: the server's side of `clockwise database shard`. Runs in workers. */
 #include "workers/commands/cmd.h"
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
 
 static enum call_result reply_shards(struct call *call)
 {

@@ -9,7 +9,7 @@
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
 #include "workers/commands/cmd.h"
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
 
 #include <inttypes.h>
 #include <stdio.h>

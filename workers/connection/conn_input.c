@@ -4,12 +4,12 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "workers/client/key_order.h"
-#include "workers/client/read_batch.h"
-#include "workers/client/tracking.h"
+#include "workers/available/order/key_order.h"
+#include "workers/batch/read_batch.h"
 #include "workers/connection/connection.h"
-#include "workers/database/database.h"
 #include "workers/dispatch/dispatch.h"
+#include "workers/linearizable/database/database.h"
+#include "workers/services/tracking.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -4,10 +4,10 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
-#include "workers/client/key_order.h"
-#include "workers/client/read_batch.h"
-#include "workers/client/tracking.h"
-#include "workers/database/database.h"
+#include "workers/available/order/key_order.h"
+#include "workers/batch/read_batch.h"
+#include "workers/linearizable/database/database.h"
+#include "workers/services/tracking.h"
 
 #include <stdlib.h>
 #include <unistd.h>

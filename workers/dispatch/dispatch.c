@@ -2,12 +2,12 @@
 #include "workers/dispatch/dispatch.h"
 
 #include "base/log.h"
+#include "workers/batch/read_batch.h"
 #include "workers/client/command_clock.h"
-#include "workers/client/monitor.h"
-#include "workers/client/read_batch.h"
 #include "workers/client/route.h"
-#include "workers/client/tracking.h"
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
+#include "workers/services/monitor.h"
+#include "workers/services/tracking.h"
 #include "workers/table/command_refused.h"
 
 #include <stdio.h>

@@ -5,9 +5,9 @@
 #include "base/err.h"
 #include "core/linearizable/data/data_request.h"
 #include "ipc/resp_split.h"
-#include "workers/client/call_key.h"
-#include "workers/database/database.h"
-#include "workers/database/relaxed.h"
+#include "workers/available/order/call_key.h"
+#include "workers/available/order/relaxed.h"
+#include "workers/linearizable/database/database.h"
 
 #include <stdlib.h>
 

@@ -6,7 +6,7 @@
 #ifndef CLOCKWISE_WORKERS_DISPATCH_TRANSACTION_SPLIT_H
 #define CLOCKWISE_WORKERS_DISPATCH_TRANSACTION_SPLIT_H
 
-#include "workers/database/scripts_request.h"
+#include "workers/linearizable/database/scripts_request.h"
 
 /* All zero at first. */
 struct transaction_split {

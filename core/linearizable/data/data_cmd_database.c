@@ -17,7 +17,7 @@ static bool has_config(struct data_call *call)
                "run clockwise cluster status");
 }
 
-/* workers/database/database_info.c reads the fields by position, so new ones go at the end. */
+/* workers/linearizable/database/database_info.c reads the fields by position, so new ones go at the end. */
 void data_cmd_database_info(struct data_call *call)
 {
     /* A shard answers for itself, and a coordinator for all. */

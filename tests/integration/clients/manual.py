@@ -35,7 +35,8 @@ PAGES = files("*.md", "docs/**/*.md", "tests/*/README.md")
 def the_errors_page_lists_exactly_the_prefixes_in_the_code():
     calls = [call for path in files("workers/**/*.c", "core/**/*.c") for call in ERROR_CALL.findall(read(path))]
     for path in files("core/linearizable/data/*.h", "core/linearizable/hyperloglog/*.c", "workers/commands/*.c",
-                      "workers/catalog/*.c", "workers/database/*.c"):
+                      "workers/catalog/*.c", "workers/linearizable/database/*.c", "workers/available/handlers/*.c",
+                      "workers/available/order/*.c", "workers/services/cmd_*.c"):
         calls += [", " + text for text in re.findall(r'^#define \w+[\s\\]+("[A-Z]+ )', read(path), re.M)]
     calls += [", " + text for text in re.findall(r'return ("[A-Z]+ )', read("core/linearizable/data/data_txn.c"))]
     used = {prefix for call in calls for prefix in PREFIX.findall(call)}

@@ -8,7 +8,7 @@
 
 #include "core/linearizable/data/data_request.h"
 #include "core/protocol.h"
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
 #include "workers/table/command.h"
 
 #define DATABASES 4

@@ -14,10 +14,10 @@
 #include "core/linearizable/follower/group_reader.h"
 #include "workers/acl/acl_author.h"
 #include "workers/acl/acl_edit.h"
+#include "workers/available/order/key_order.h"
 #include "workers/client/catalog_wait.h"
 #include "workers/client/clients.h"
 #include "workers/client/engine.h"
-#include "workers/client/key_order.h"
 #include "workers/connection/connection.h"
 
 #include <assert.h>

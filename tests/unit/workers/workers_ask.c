@@ -2,7 +2,7 @@
 #define link_set_send      fake_send
 #define link_set_reachable fake_reachable
 #define clients_reply      fake_reply
-#include "workers/replica/ask.c" /* NOLINT(bugprone-suspicious-include) */
+#include "workers/available/replica/ask.c" /* NOLINT(bugprone-suspicious-include) */
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -2,7 +2,7 @@
 #include "tests/unit/kit/database_kit.h"
 
 #include "core/linearizable/data/data_call.h"
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
 
 /* Of two shards, the first has b and c. */
 #define GET(key)    "*2\r\n$3\r\nGET\r\n$1\r\n" key "\r\n"

@@ -2,7 +2,7 @@
 #include "tests/unit/kit/store_kit.h"
 
 #include "core/available/handoff/handoff.h"
-#include "workers/replica/hint_strays.h"
+#include "workers/available/replica/hint_strays.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "base/rand.h"
-#include "workers/replica/hint_table.h"
+#include "workers/available/replica/hint_table.h"
 
 #include <stdlib.h>
 

@@ -1,6 +1,6 @@
 /* Which counts of its primaries DBSIZE believes. */
 #include "base/varint.h"
-#include "workers/client/key_count.h"
+#include "workers/available/scan/key_count.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 /* Pipelines on a node of two workers: batches of reads, replies that leave together, and who accepts. */
 #include "tests/unit/kit/cmd_kit.h"
-#include "workers/client/read_batch.h"
-#include "workers/client/read_share.h"
+#include "workers/batch/read_batch.h"
+#include "workers/batch/read_share.h"
 #include "workers/connection/connection.h"
 
 #include <sys/un.h>

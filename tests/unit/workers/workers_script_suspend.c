@@ -1,7 +1,7 @@
 /* Requests on a keyspace that suspends them in every read, as that of a request across shards can. */
 #include "tests/unit/kit/database_kit.h"
 
-#include "workers/database/database.h"
+#include "workers/linearizable/database/database.h"
 #include "workers/script/script_runner.h"
 
 #include <sys/eventfd.h>

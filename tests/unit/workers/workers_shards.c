@@ -1,7 +1,7 @@
 /* The client side of a sharded database: limits, errors and order. The fake shards execute nothing. */
 #include "tests/unit/kit/database_kit.h"
 
-#include "workers/client/tracking.h"
+#include "workers/services/tracking.h"
 
 #define OK     "+OK\r\n"
 #define SHARDS 8
