@@ -100,7 +100,8 @@ static void ordered_shards_and_tracking_get_no_batch(void **state)
     assert_string_equal(read_with(4, READS), VALUES);
     view.shards[1] = (struct ring_shards){0};
     assert_has(ask(fd, "HELLO 3\r\nCLIENT TRACKING ON"), "+OK\r\n");
-    assert_has(read_with(4, READS), "invalidate");
+    assert_string_equal(read_with(4, READS), VALUES);
+    assert_int_equal(groups.last_flags, GROUP_TRACKED);
 }
 
 static void a_forbidden_key_is_not_fetched(void **state)

@@ -613,7 +613,7 @@ static void append_hello(struct buf *out, uint8_t node, const uint8_t nonce[16])
 {
     struct node_id id = {{node}};
     struct msg m = {.kind = MSG_HELLO,
-                    .u.HELLO = {.protocol = 1,
+                    .u.HELLO = {.protocol = PROTOCOL_OLDEST,
                                 .cluster = slice_str("test"),
                                 .node = slice_of(id.b, sizeof id.b),
                                 .incarnation = 5,
