@@ -28,7 +28,7 @@ enum command_flags {
     CMD_FETCH = 1 << 16,         /* it replies a value for each key, or null */
     CMD_VARIABLE_KEYS = 1 << 17, /* its key flags depend on its options */
 
-    CMD_COORDINATION = 1 << 18, /* it needs PROTOCOL_COORDINATION, and by default runs in shard 0 */
+    CMD_COORDINATION = 1 << 18, /* by default it runs in shard 0 */
     CMD_FILTERS_KEYS = 1 << 19, /* the leader gets the user's key patterns as its first argument */
 
     CMD_SCRIPT = 1 << 20, /* the leader's script runner executes it */
@@ -82,7 +82,7 @@ enum command_flags {
 #define CMD_SCRIPT_INFO    (1ull << 60) /* in a script, it replies INFO */
 #define CMD_SCRIPT_TIME    (1ull << 61) /* in a script, it replies the transaction's time */
 #define CMD_SCRIPT_WAIT    (1ull << 62) /* in a script, it replies 0 */
-#define CMD_SETTINGS       (1ull << 63) /* it needs PROTOCOL_CACHES, and runs during a restore */
+#define CMD_SETTINGS       (1ull << 63) /* it runs during a restore */
 
 #define CMD_MAY_BLOCK (CMD_BLOCKS | CMD_BLOCK_OPTION | CMD_WAIT_OPTION)
 

@@ -235,11 +235,6 @@ static int snapshot_stage(void *context, uint64_t piece, struct slice data, bool
     return err == 0 && p[9] && !stage_is_on_disk(stage) ? -ERR_AGAIN : err;
 }
 
-static int snapshot_write(void *context, uint64_t piece, struct slice data)
-{
-    return snapshot_stage(context, piece, data, false, slice_of(NULL, 0));
-}
-
 static bool snapshot_ready(void *context)
 {
     const struct disk_replica *r = context;
@@ -401,7 +396,6 @@ int disk_stage_open(struct disk_replica *r, bool suspect)
 
 void disk_stage_callbacks(struct raft_host *host)
 {
-    host->snapshot_write = snapshot_write;
     host->snapshot_stage = snapshot_stage;
     host->snapshot_ready = snapshot_ready;
     host->snapshot_checkpoint = snapshot_checkpoint;

@@ -150,7 +150,7 @@ static bool is_consistent(const struct database *db)
 int main(int argc, char **argv)
 {
     static struct driver d;
-    struct data_leader leader = {.upgraded = true, .stores_extents = true, .clock = 1};
+    struct data_leader leader = {.clock = 1};
     struct data_settings settings = DATA_SETTINGS_DEFAULT;
     struct slice words[MAX_ARGS];
     size_t count;
@@ -163,7 +163,6 @@ int main(int argc, char **argv)
     database_init(&d.db, strtoull(argv[1], NULL, 10));
     d.db.leader.keyspace.emit = record_event;
     d.db.leader.keyspace.pause = memory_pause;
-    d.db.leader.keyspace.leader = &leader;
     d.db.leader.keyspace.settings = &settings;
     settings.change_retention = 0;
     resp_init(&d.reply);
@@ -172,7 +171,8 @@ int main(int argc, char **argv)
         ASSERT(count > 0 && count <= MAX_ARGS);
         for (size_t i = 0; i < count; i++)
             words[i] = read_argument();
-        leader.counts = done >= COUNT_FROM;
+        /* Without a leader, the commands write the old formats. */
+        d.db.leader.keyspace.leader = done >= COUNT_FROM ? &leader : NULL;
         run(&d, (uint32_t)count, words);
         for (size_t i = 0; i < count; i++)
             free((void *)words[i].data);

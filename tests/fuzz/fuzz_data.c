@@ -76,20 +76,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct database db;
     struct resp_out reply;
     struct buf changes = {0};
-    struct data_leader leader = {.upgraded = true,
-                                 .counts = size % 3 != 0,
-                                 .stores_extents = size % 5 != 0,
-                                 .clock = 1,
-                                 .changes = &changes};
+    struct data_leader leader = {.clock = 1, .changes = &changes};
     struct data_settings settings = DATA_SETTINGS_DEFAULT;
 
     settings.change_retention = 300;
     database_init(&db, FUZZ_NOW_MS);
-    db.leader.keyspace.leader = &leader;
     db.leader.keyspace.settings = &settings;
     resp_init(&reply);
     reply.protocol = 2 + size % 2;
     for (unsigned done = 1; rest.len > 0 && done <= MAX_COMMANDS; done++) {
+        /* Without a leader, the commands write the old formats. */
+        db.leader.keyspace.leader = size % 3 != 0 || done > size % 16 ? &leader : NULL;
         run_line(&db, &rest, &reply);
         db.leader.now_ms += STEP_MS;
         leader.now_ms += STEP_MS;

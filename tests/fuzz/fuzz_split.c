@@ -50,7 +50,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct slice rest = slice_of(data, size);
     struct buf changes = {0};
-    struct data_leader leader = {.upgraded = true, .counts = true, .shard = 1, .changes = &changes};
+    struct data_leader leader = {.shard = 1, .changes = &changes};
     struct data_effect step;
     struct database db;
 

@@ -405,11 +405,6 @@ static int disk_snapshot_stage(void *context, uint64_t piece, struct slice data,
     return 0;
 }
 
-static int disk_snapshot_write(void *context, uint64_t piece, struct slice data)
-{
-    return disk_snapshot_stage(context, piece, data, false, slice_of(NULL, 0));
-}
-
 static bool disk_snapshot_ready(void *context)
 {
     return !must_wait(context);
@@ -635,7 +630,6 @@ static const struct group_disk callbacks = {
             .snapshot_point = disk_snapshot_point,
             .snapshot_release = disk_snapshot_release,
             .snapshot_close = disk_snapshot_close,
-            .snapshot_write = disk_snapshot_write,
             .snapshot_cursor = disk_snapshot_cursor,
             .snapshot_seek = disk_snapshot_seek,
             .snapshot_stage = disk_snapshot_stage,

@@ -300,7 +300,6 @@ struct raft_host host_of(struct node *n)
         .snapshot_open = host_snapshot_open,
         .snapshot_read = host_snapshot_read,
         .snapshot_close = host_snapshot_close,
-        .snapshot_write = host_snapshot_write,
         .install = host_install,
         .snapshot_release = host_snapshot_release,
         .snapshot_cursor = host_snapshot_cursor,
@@ -309,7 +308,7 @@ struct raft_host host_of(struct node *n)
         .snapshot_ready = host_snapshot_ready,
         .snapshot_checkpoint = host_snapshot_checkpoint,
         .snapshot_enlarge = host_snapshot_enlarge,
-        .snapshot_point = host_snapshot_point,
+        .snapshot_point = world.slow ? host_snapshot_point : NULL,
         .log_bytes = world.protocol >= PROTOCOL_RELEASED_MEMBERS ? host_log_bytes : NULL,
     };
 }

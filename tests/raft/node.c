@@ -83,11 +83,7 @@ static void open_replica(struct node *n)
     }
     ASSERT(raft_replay_end(n->raft) == 0);
     ASSERT(raft_want(n->raft, n->wanted, n->wanted_count) == 0);
-    raft_snapshot_set_resumable(n->raft, true);
-    raft_snapshot_set_upgraded(n->raft, true);
     raft_set_unfit(n->raft, n->unfit);
-    raft_set_upgraded(n->raft, true);
-    raft_retain_set_upgraded(n->raft, true);
     n->state = image->state;
     trace("node %d opens voter %lx: log %lu to %lu", n->number, image->vote.voter,
           image->base.point.index, image->last);

@@ -18,7 +18,7 @@
 #define COLLECTION_INLINE_BYTES 3840u
 #define COLLECTION_INLINE_ITEMS 256u
 
-/* The bounds until all members speak PROTOCOL_CACHES. A scan returns so small a collection in one page. */
+/* The bounds while the state row counts no bytes. A scan returns so small a collection in one page. */
 #define COLLECTION_TINY_BYTES 512u
 #define COLLECTION_TINY_ITEMS 64u
 

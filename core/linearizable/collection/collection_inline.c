@@ -67,7 +67,6 @@ uint64_t collection_inline_find(const struct collection *c, struct slice member,
     return 0;
 }
 
-/* The state row counts bytes once all members speak PROTOCOL_CACHES. */
 static bool fits(const struct collection *c, uint64_t bytes, uint64_t items)
 {
     if (c->txn->state.counts)

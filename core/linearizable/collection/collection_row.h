@@ -22,13 +22,13 @@
  * so members can have any length. The hash is XXH3-128 with the database's seed, and every lookup compares
  * the member. The top 53 bits of the hash are the member's position for HSCAN, SSCAN and ZSCAN.
  *
- * INDEX. Once all members speak PROTOCOL_CACHES, the item id in a set is followed by the member, if that has at most
+ * INDEX. The item id in a set may be followed by the member, if that has at most
  * DATA_INDEXED_MEMBER bytes. A lookup then needs no item row. Backups have only the id.
  *
- * EXPIRY. Once all members speak PROTOCOL_FIELD_EXPIRY, a field may have an expiry. Such fields follow the others, the
+ * EXPIRY. A field may have an expiry. Such fields follow the others, the
  * latest first, and equal ones by item id. The nodes of that hash may have the expiries as their scores, with 0 for none.
  *
- * TRIMMED. Once all members speak PROTOCOL_TRIMMED_LISTS, these rows name the items that have left a list's tree but
+ * TRIMMED. These rows name the items that have left a list's tree but
  * still have rows. Those count in the head's bytes. The id in the key only makes it unique. An earlier release that
  * restores such rows from a backup ignores them, and frees them with the list.
  *
@@ -40,7 +40,7 @@
  * Each id is stored as the zigzag-encoded difference from the same field of the previous entry. The last
  * count follows from the parent's, so an append usually changes no branch.
  *
- * Once all members speak PROTOCOL_CACHES, a node of a sorted set may have scores. Then 0x80 is added to its number of
+ * A node of a sorted set may have scores. Then 0x80 is added to its number of
  * entries, and the entries are followed by
  *
  *   base(8), a difference(width) for each entry, shift(1), width(1)

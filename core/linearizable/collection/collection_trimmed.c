@@ -16,7 +16,7 @@ bool collection_trimmed_applies(const struct collection *c, uint64_t count)
 
     /* Trimmed items count toward maxmemory until they are deleted, but the next command may need their room. */
     return count > COLLECTION_DELETE_AT_ONCE && has_type(c, DATA_LIST) && leader != NULL &&
-           leader->defers_trims && c->txn->state.config.maxmemory == 0;
+           c->txn->state.config.maxmemory == 0;
 }
 
 void collection_trimmed_add(struct collection *c, uint64_t rank, uint64_t count)

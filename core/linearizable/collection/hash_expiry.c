@@ -13,14 +13,9 @@
 
 const char *hash_expiry_refusal(const struct data_txn *txn)
 {
-    const struct data_keyspace *keyspace = txn->keyspace;
-
-    if (keyspace->lender != NULL)
+    if (txn->keyspace->lender != NULL)
         return "ERR hash fields with a TTL are not supported: database 0 is not linearizable; use "
                "database 1 or higher";
-    if (keyspace->leader != NULL && keyspace->leader->old_hashes)
-        return "ERR hash fields cannot have a TTL until every member speaks protocol 7: finish the "
-               "upgrade";
     return NULL;
 }
 

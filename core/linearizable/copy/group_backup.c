@@ -18,7 +18,7 @@
  *
  * Any of these may end with KEEP n: the tool has the pages before n. The leader then keeps the replies to the later ones, and repeats
  * them on request, so a backup survives lost replies. A page never changes, so a late copy of a request does no harm. Such a reply
- * ends with a random number that is the same for all pages of a run. It needs PROTOCOL_RESUMED_BACKUPS. */
+ * ends with a random number that is the same for all pages of a run. */
 #include "core/linearizable/copy/group_backup.h"
 
 #include "base/number.h"

@@ -360,8 +360,7 @@ void data_bytes_replace(struct data_txn *txn, struct data_key *key, struct slice
         return;
     }
     data_key_reset(txn, key, DATA_STRING);
-    if (bytes.len > DATA_CHUNK && txn->keyspace->leader != NULL &&
-        txn->keyspace->leader->stores_extents)
+    if (bytes.len > DATA_CHUNK && txn->keyspace->leader != NULL)
         write_extents(txn, key, bytes);
     else
         write_range(txn, key, 0, bytes);

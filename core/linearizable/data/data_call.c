@@ -295,10 +295,8 @@ bool data_call_revision(struct data_call *call, uint32_t i, uint64_t *revision)
 
 bool data_call_coordinates(struct data_call *call)
 {
-    return (call->txn->keyspace->leader != NULL && call->txn->state.coordinates) ||
-           data_call_error(call,
-                           "CLUSTERDOWN leases, locks and the change stream are not available "
-                           "until every member speaks protocol 4: run clockwise cluster status");
+    return call->txn->keyspace->leader != NULL ||
+           data_call_error(call, "ERR this command needs a linearizable database");
 }
 
 bool data_call_check_key(struct data_call *call, uint32_t i)

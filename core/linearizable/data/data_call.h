@@ -99,7 +99,7 @@ bool data_call_timeout_ms(struct data_call *call, uint32_t i, int64_t *timeout_m
 /* Parse a revision that the database has reached. */
 bool data_call_revision(struct data_call *call, uint32_t i, uint64_t *revision);
 
-/* Does the database offer leases, locks and the change stream yet? */
+/* Has the keyspace a leader, as leases, locks, settings and the change stream need? If not, it replies an error. */
 bool data_call_coordinates(struct data_call *call);
 
 /* A blocking command that has nothing to return writes its null reply and calls this. It would wait until

@@ -22,8 +22,7 @@
 #define SHARD_BYTES_MIN (1u << 20) /* of a shard's part of change_retention */
 
 /* Beyond LIMIT_DATA_CHANGES there is this much room for the names of keys. */
-#define NAMES_BYTES     (110u << 20)
-#define OLD_NAMES_BYTES (4u << 20) /* before PROTOCOL_LARGE */
+#define NAMES_BYTES (110u << 20)
 
 #define TOO_MANY_NAMES                                                                             \
     "ERR the transaction changes too many keys for the change stream; nothing was changed. "       \
@@ -98,8 +97,7 @@ void data_change_begin_named(struct data_txn *txn, struct hash128 id, struct sli
     c->op_at = buf_len(c->out);
     if (buf_append(c->out, tail, (size_t)(varint_store(tail + 1, revision) - tail)) != 0)
         data_txn_fail(txn, -ERR_NOMEM);
-    if (recorded_bytes(txn) >
-        LIMIT_DATA_CHANGES + (data_txn_allows_large(txn) ? NAMES_BYTES : OLD_NAMES_BYTES))
+    if (recorded_bytes(txn) > LIMIT_DATA_CHANGES + NAMES_BYTES)
         data_script_fail(txn, -ERR_LIMIT, TOO_MANY_NAMES);
     c->id = id;
     c->op = (uint8_t)op;
@@ -253,11 +251,11 @@ void data_change_open(struct data_txn *txn)
 
     if (leader == NULL)
         return;
-    if (leader->upgraded && !state->coordinates) {
+    if (!state->coordinates) {
         state->coordinates = true;
         state->changes_floor = state->revision;
     }
-    if (state->coordinates && data_txn_settings(txn).change_retention > 0)
+    if (data_txn_settings(txn).change_retention > 0)
         txn->changes = (struct data_changes){.out = leader->changes,
                                              .start = buf_len(leader->changes),
                                              .renamed_left = LIMIT_DATA_RENAMED};

@@ -13,7 +13,7 @@
  *   1 string     an argument of the change: `length` bytes
  *   2 number     an argument: 8 bytes, little-endian; an integer if `length` is 0, and a double if it is 1
  *   2 reference  if `length` is 24, an argument that is a pinned string (data_pin.h): its epoch, generation and size, each
- *                8 bytes, little-endian. It needs PROTOCOL_EXTENTS.
+ *                8 bytes, little-endian.
  *   3 end        of a transaction: its last revision(8, little-endian)
  *
  * The stream is complete after state.changes_floor. Segments up to that revision are garbage. */

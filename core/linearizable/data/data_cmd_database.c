@@ -8,15 +8,6 @@
 
 #define QUOTED_MAX 64
 
-static bool has_config(struct data_call *call)
-{
-    return call->txn->state.counts ||
-           data_call_error(
-               call,
-               "CLUSTERDOWN CW.DATABASE is not available until every member speaks protocol 6: "
-               "run clockwise cluster status");
-}
-
 /* workers/linearizable/database/database_info.c reads the fields by position, so new ones go at the end. */
 void data_cmd_database_info(struct data_call *call)
 {
@@ -36,7 +27,7 @@ void data_cmd_database_info(struct data_call *call)
                    {"subexpiry", state->expiring_hashes}};
     char text[DATA_CONFIG_TEXT];
 
-    if (!has_config(call))
+    if (!data_call_coordinates(call))
         return;
     resp_map(call->reply, DATA_CONFIG_KEYS + sizeof numbers / sizeof *numbers);
     for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
@@ -77,7 +68,7 @@ void data_cmd_database_set(struct data_call *call)
     struct data_txn *txn = call->txn;
     struct data_config config = txn->state.config;
 
-    if (!has_config(call) || !parse_pairs(call, &config) || !data_shard_use_all(txn))
+    if (!data_call_coordinates(call) || !parse_pairs(call, &config) || !data_shard_use_all(txn))
         return;
     if (memcmp(&config, &txn->state.config, sizeof config) != 0) {
         txn->state.config = config;

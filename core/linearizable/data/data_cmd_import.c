@@ -15,9 +15,6 @@
 #define LONGEST_MS     3600000
 #define POSITION_BYTES (128u << 10)
 
-#define NOT_UPGRADED                                                                               \
-    "CLUSTERDOWN CW.IMPORT is not available until every member speaks protocol 7: run clockwise "  \
-    "cluster status"
 #define BAD_ARGUMENTS                                                                              \
     "ERR CW.IMPORT ADVANCE takes a token, a different positive token, at most 3600000 "            \
     "milliseconds and a position of at most 128 KiB"
@@ -30,14 +27,6 @@ static bool require(struct data_txn *txn, bool condition, const char *failure)
     if (!condition)
         data_script_fail(txn, -ERR_DENIED, failure);
     return txn->error == 0;
-}
-
-static bool is_upgraded(struct data_txn *txn)
-{
-    const struct data_leader *leader = txn->keyspace->leader;
-
-    return require(txn, txn->state.counts && leader != NULL && leader->allows_imports,
-                   NOT_UPGRADED);
 }
 
 void data_cmd_import_advance(struct data_call *call)
@@ -53,7 +42,8 @@ void data_cmd_import_advance(struct data_call *call)
                  next > 0 && next != token && ms >= 0 && ms <= LONGEST_MS &&
                  argv[5].len <= POSITION_BYTES;
 
-    if (!is_upgraded(txn) || !require(txn, valid, BAD_ARGUMENTS) || !data_shard_use_all(txn) ||
+    if (!data_call_coordinates(call) || !require(txn, valid, BAD_ARGUMENTS) ||
+        !data_shard_use_all(txn) ||
         !require(txn, (uint64_t)token == state->config.import.token, STALE_TOKEN) ||
         !require(txn, is_new || data_state_is_importing(state), ENDED))
         return;
@@ -73,7 +63,7 @@ void data_cmd_import_status(struct data_call *call)
     struct data_row_key key;
     struct slice position;
 
-    if (!is_upgraded(call->txn))
+    if (!data_call_coordinates(call))
         return;
     if (!active || !data_txn_get(call->txn, data_row_space(&key, DATA_SPACE_IMPORT), &position))
         position = slice_str("");

@@ -276,8 +276,7 @@ static uint64_t rank_of(struct data_txn *txn, struct data_evictor *e, struct has
                         const struct data_head *head)
 {
     /* Evicting other keys for such a value would not help. */
-    if (head->bytes > data_evict_limit(txn->keyspace->leader, &txn->state) ||
-        data_key_has_ended(txn, head))
+    if (head->bytes > txn->state.config.maxmemory || data_key_has_ended(txn, head))
         return 0;
     if (e->policy == DATA_VOLATILE_TTL)
         return head->expiry_ms;
@@ -491,7 +490,7 @@ uint64_t data_evict_coldness(const struct data_leader *leader, const struct data
 /* What the other shards leave of maxmemory. */
 static uint64_t room_of(const struct data_leader *leader, const struct data_state *state)
 {
-    uint64_t limit = data_evict_limit(leader, state);
+    uint64_t limit = state->config.maxmemory;
 
     return limit - min_u64(limit, leader != NULL ? leader->quota.other_bytes : 0);
 }
@@ -675,7 +674,7 @@ bool data_evict_step(struct data_txn *txn, uint32_t most)
 {
     struct data_leader *leader = txn->keyspace->leader;
     const struct data_state *state = &txn->state;
-    uint64_t limit = data_evict_limit(leader, state);
+    uint64_t limit = state->config.maxmemory;
 
     if (leader == NULL)
         return false;

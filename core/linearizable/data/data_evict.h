@@ -65,14 +65,6 @@ static inline uint64_t data_evict_install_limit(const struct data_state *state)
 
 /* For core/linearizable/data. */
 
-/* The most that one shard, and so one key, may hold. Until the shards share maxmemory, each has an equal part. */
-static inline uint64_t data_evict_limit(const struct data_leader *leader,
-                                        const struct data_state *state)
-{
-    return state->config.maxmemory >>
-           (leader != NULL && leader->quota.shared ? 0 : state->shard_bits);
-}
-
 /* Not even a key of two bytes fits. So "maxmemory 1" refuses writes to an empty database, as it does in Redis. */
 static inline bool data_evict_lacks_room(uint64_t bytes, uint64_t limit)
 {

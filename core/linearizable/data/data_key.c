@@ -260,7 +260,7 @@ void data_key_list_stream(struct data_txn *txn, struct hash128 id)
 {
     struct data_row_key row_key;
 
-    if (txn->keyspace->leader == NULL || !txn->keyspace->leader->lists_streams)
+    if (txn->keyspace->leader == NULL)
         return;
     data_row_table(&row_key, txn->state.epoch, DATA_TABLE_LISTED);
     data_txn_put(txn, data_row_add_id(&row_key, id), NULL, 0);
@@ -314,7 +314,7 @@ void data_key_rewrite(struct data_txn *txn, struct data_key *key)
 static bool fits_maxmemory(const struct data_txn *txn, const struct data_key *key,
                            uint64_t bytes_before)
 {
-    uint64_t limit = data_evict_limit(txn->keyspace->leader, &txn->state);
+    uint64_t limit = txn->state.config.maxmemory;
 
     if ((key->stored && key->head.bytes <= bytes_before) || txn->installs)
         return true;

@@ -82,7 +82,6 @@ struct data_settings {
 
 /* A shard's part in the maxmemory of its database (core/linearizable/shard/shard_ledger.h). */
 struct data_quota {
-    bool shared;          /* all members speak PROTOCOL_SHARED_MAXMEMORY */
     bool has_ledger;      /* a ledger chooses which shard evicts */
     bool others_evict;    /* it knows another shard that can */
     uint64_t other_bytes; /* of the other shards */
@@ -104,21 +103,13 @@ enum __attribute__((packed)) data_dependency {
     DATA_DEPENDS_ON_LOG        /* any earlier change */
 };
 
-/* What leases, the change stream and a few other commands need from the host. */
+/* What leases, the change stream and a few other commands need from the host. A transaction with a leader converts an old
+ * state row, and writes only the newest formats. */
 struct data_leader {
-    bool upgraded;          /* every replica understands their rows */
-    bool old_limits;        /* a member does not speak PROTOCOL_LARGE */
-    bool stores_attempts;   /* all members speak PROTOCOL_ATTEMPTS */
-    bool counts;            /* all members speak PROTOCOL_CACHES */
-    bool lists_streams;     /* every replica knows the table of streams with garbage (data_row.h) */
     enum space_level space; /* its own, but at least SPACE_SHORT while a follower is short */
     bool follows;           /* the host is no leader, but a replica that serves a read */
     bool added;             /* data_adds() of the last transaction */
     enum data_dependency dependency; /* transactions raise it, and the host resets it */
-    bool allows_imports;             /* all nodes speak PROTOCOL_IMPORT */
-    bool defers_trims;               /* all members speak PROTOCOL_TRIMMED_LISTS */
-    bool old_hashes;                 /* a member does not speak PROTOCOL_FIELD_EXPIRY */
-    bool stores_extents;             /* all members speak PROTOCOL_EXTENTS */
 
     struct data_expired expired; /* the host resets it, and undoes it with a transaction */
 

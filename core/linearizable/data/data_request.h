@@ -31,23 +31,22 @@ enum data_request_kind {
 
 #define DATA_WATCH_BYTES 9
 
-/* Added to the protocol: only TOUCH counts as a use of a key. It needs PROTOCOL_CACHES. */
+/* Added to the protocol: only TOUCH counts as a use of a key. */
 #define DATA_REQUEST_NO_TOUCH 0x80
 
 /* Likewise: MGET stands for pipelined GETs, and each element is what GET would reply. An integer means that the caller must
- * send that GET itself. So the values stay within DATA_REQUEST_GET_BYTES on average. It needs PROTOCOL_BOUNDED_READS. */
+ * send that GET itself. So the values stay within DATA_REQUEST_GET_BYTES on average. */
 #define DATA_REQUEST_AS_GETS   0x40
 #define DATA_REQUEST_GET_BYTES 2048
 
 /* Likewise: if the request has read keys, a trailer follows its RESP reply. The counts thus reach the client's node
- * once, however often and wherever the request was executed. It needs PROTOCOL_REDIS_7_4.
+ * once, however often and wherever the request was executed.
  *
  *   trailer   hits, misses, then one byte: 0x80 plus the length of those two. RESP never ends in such a byte.
  *             If both are below 8, it is the single byte 0xc0 + 8 * hits + misses. */
 #define DATA_REQUEST_COUNTS 0x20
 
-/* Likewise: if the execution was long, the trailer of data_timing.h ends the reply. With both options it always does. They need
- * PROTOCOL_EXECUTION_TIME. */
+/* Likewise: if the execution was long, the trailer of data_timing.h ends the reply. With both options it always does. */
 #define DATA_REQUEST_TIMES_LONG 0x10
 #define DATA_REQUEST_TIMES_ALL  0x08
 

@@ -24,9 +24,8 @@
  *
  *   format(1) = 0x01, seed(8, little-endian), then the varints time_ms, revision, flushed_revision,
  *   epoch, generation, keys, expiring. See struct data_state. Once a restore has begun, the format is
- *   0x81 and the varints loading and restore_eras follow. Once all nodes speak PROTOCOL_COORDINATION, the
- *   format is 0x82, and leases, changes_floor and changes_bytes follow those. Once all speak PROTOCOL_CACHES,
- *   the format is 0x83, and bytes follows. Then come maxmemory, policy, events, evicted, count_phase and
+ *   0x81 and the varints loading and restore_eras follow. In format 0x82, leases, changes_floor and changes_bytes follow
+ *   those. A leader converts all three to format 0x83, in which bytes follows. Then come maxmemory, policy, events, evicted, count_phase and
  *   count_position, unless all six are 0. A database that was ever to be sharded has those six in any case, and then
  *   shard_bits, ordered, announced_bits and attempt. One with max-staleness has all ten, and then max_staleness_ms.
  * A shard that takes part in a split has all eleven, and then splitting, foreign_keys and foreign_expiring.
@@ -41,7 +40,7 @@
  *   uncounted_item follow. Without that flag, none of its items is counted yet.
  *   For a string with extents, 0x40 is added to the type, and their number follows.
  *   For a hash with a field that has an expiry, 0x20 is added to the type, and the varints
- *   2 * first_field_ms + has_expired_fields and last_field_ms follow. This needs PROTOCOL_FIELD_EXPIRY.
+ *   2 * first_field_ms + has_expired_fields and last_field_ms follow.
  *
  * The id is XXH3-128 of the name with the database's seed: the high half, then the low half. The
  * name is in the value, so LMDB's limit on row keys does not apply to it. Every lookup compares the
@@ -60,7 +59,7 @@
  * A string of at most DATA_CHUNK bytes is inline: its generation is 0 and its inline value has
  * `size` bytes. A longer string has no inline value. It has one element per DATA_CHUNK bytes, with
  * the suffix index(4). Every chunk row exists, but it may be short or empty: the rest is zero bytes.
- * Once all nodes speak PROTOCOL_EXTENTS, a string that is written whole has extents instead. An extent is one row in place of
+ * A string that a leader writes whole has extents instead. An extent is one row in place of
  * DATA_EXTENT_CHUNKS chunks, with the suffix of the first and a zero byte. It has all their bytes up to the end of the string.
  * An extent never changes: a write to its range replaces it by chunks.
  * core/linearizable/collection/collection_row.h describes lists, sets, sorted sets and hashes, and
@@ -72,8 +71,8 @@
  *
  * RETAINED. A garbage row waits in this table while the change stream refers to its generation (data_pin.h).
  *
- * LISTED. The key with this id may be a stream or list with garbage among its own elements. Backups and releases before
- * PROTOCOL_LISTED_STREAMS lack these rows, so the leader searches the heads of each epoch once. The search row holds
+ * LISTED. The key with this id may be a stream or list with garbage among its own elements. Backups and old
+ * directories lack these rows, so the leader searches the heads of each epoch once. The search row holds
  * the id at which the search goes on, and is empty when it has ended.
  *
  * UNCOUNTED. The head with this id may have items that are not counted yet (data_count.h).
@@ -176,7 +175,7 @@ enum data_policy {
     DATA_POLICY_COUNT
 };
 
-/* An import that follows a Redis (data_cmd_import.c). Formats omit it while the token is 0, as it is before PROTOCOL_IMPORT. */
+/* An import that follows a Redis (data_cmd_import.c). Formats omit it while the token is 0. */
 struct data_import {
     uint64_t token;    /* of its last transaction */
     uint64_t until_ms; /* it is active before this time */
@@ -206,7 +205,7 @@ enum data_splitting {
     DATA_SPLIT_HAS_GOAL = 1, /* it is shard 0, and its leader drives a split */
     DATA_SPLIT_COPIES = 2,   /* it is new, and has a copy under the next epoch */
     DATA_SPLIT_TRIMS = 4,    /* it still has keys that have moved: foreign keys */
-    DATA_SPLIT_MERGES = 8,   /* it is being repaired, and serves no key; PROTOCOL_SHARD_RECOVERY */
+    DATA_SPLIT_MERGES = 8,   /* it is being repaired, and serves no key */
     DATA_SPLIT_PARTS = 15
 };
 

@@ -1,4 +1,4 @@
-/* The scripts that a database has stored before PROTOCOL_CATALOG, by the SHA-1 of their text. FLUSHDB keeps them. Pure. */
+/* The scripts that a database has stored before the catalog existed, by the SHA-1 of their text. FLUSHDB keeps them. Pure. */
 #ifndef CLOCKWISE_CORE_DATA_DATA_SCRIPT_H
 #define CLOCKWISE_CORE_DATA_DATA_SCRIPT_H
 

@@ -29,9 +29,6 @@
 #define REPLY_TOO_LONG                                                                             \
     "ERR reply exceeds maximum allowed size (limits.client_output); nothing was changed. Ask for " \
     "less at a time, or raise the limit"
-#define NOT_UPGRADED                                                                               \
-    "ERR the command or transaction reads or writes too much until every member speaks "           \
-    "protocol 6; nothing was changed. Split it up, or finish the upgrade"
 #define ROW_TOO_LONG                                                                               \
     "ERR an element exceeds maximum allowed size (33554432 bytes); nothing was changed"
 
@@ -118,14 +115,6 @@ uint64_t data_reply_limit(const struct data_txn *txn)
     return bytes > LIMIT_GROUP_REPLY ? bytes : LIMIT_GROUP_REPLY;
 }
 
-static const char *long_reply_text(const struct data_txn *txn)
-{
-    if (reply_has_pieces(txn))
-        return REPLY_TOO_LONG;
-    return txn->keyspace->lender != NULL || data_txn_allows_large(txn) ? DATA_TOO_MUCH
-                                                                       : NOT_UPGRADED;
-}
-
 bool data_admit(struct data_txn *txn, uint64_t bytes)
 {
     uint64_t most = data_txn_settings(txn).request_memory;
@@ -135,7 +124,7 @@ bool data_admit(struct data_txn *txn, uint64_t bytes)
         fail_with(txn, -ERR_LIMIT, txn->keyspace->lender != NULL ? DATA_TOO_MUCH : TOO_MUCH_MEMORY);
     if (txn->reply != NULL && resp_len(txn->reply) > LIMIT_GROUP_REPLY &&
         resp_len(txn->reply) > data_reply_limit(txn))
-        fail_with(txn, -ERR_LIMIT, long_reply_text(txn));
+        fail_with(txn, -ERR_LIMIT, reply_has_pieces(txn) ? REPLY_TOO_LONG : DATA_TOO_MUCH);
     return txn->error == 0;
 }
 
@@ -312,7 +301,6 @@ static bool rewrite_row(struct data_txn *txn, const struct data_effect *effect)
     const struct data_keyspace *keyspace = txn->keyspace;
 
     return keyspace->rewrite != NULL && effect->kind == DATA_EFFECT_PUT &&
-           data_txn_allows_large(txn) &&
            txn->row_memory > REWRITE_PAUSES * (uint64_t)keyspace->pause_work &&
            keyspace->rewrite(keyspace->context, effect->row.key, effect->row.value);
 }
@@ -337,9 +325,7 @@ static void change_row(struct data_txn *txn, enum data_effect_kind kind, struct 
     data_txn_grow(txn->effects, len);
     /* The host gets the copy in the effects, so both always hold the same bytes. */
     int rc = data_effects_add(txn->effects, kind, key, parts, count, &effect);
-    if (buf_len(txn->effects) - txn->effects_start > LIMIT_DATA_EFFECTS &&
-        !data_txn_allows_large(txn))
-        fail_with(txn, -ERR_LIMIT, NOT_UPGRADED);
+
     if (rc == 0 && !data_txn_pause(txn))
         return;
     if (rc == 0 && rewrite_row(txn, &effect)) {
@@ -482,8 +468,7 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
     load_state(txn);
     txn->first_revision = txn->state.revision;
     data_change_open(txn);
-    if (!txn->state.counts && txn->state.coordinates && keyspace->leader != NULL &&
-        keyspace->leader->counts) {
+    if (!txn->state.counts && keyspace->leader != NULL) {
         txn->state.counts = true;
         data_count_restart(&txn->state);
     }

@@ -20,12 +20,10 @@ bool data_txn_charge(struct data_txn *txn, uint64_t bytes);
 bool data_txn_hold(struct data_txn *txn, uint64_t bytes);
 void data_txn_release(struct data_txn *txn, uint64_t bytes);
 
-/* Do the limits of PROTOCOL_LARGE apply? They never do in the available database. */
+/* May a string exceed LIMIT_VALUE, and a reply one message? Never in the available database. */
 static inline bool data_txn_allows_large(const struct data_txn *txn)
 {
-    const struct data_keyspace *keyspace = txn->keyspace;
-
-    return keyspace->lender == NULL && (keyspace->leader == NULL || !keyspace->leader->old_limits);
+    return txn->keyspace->lender == NULL;
 }
 
 static inline uint32_t data_txn_string_limit(const struct data_txn *txn)

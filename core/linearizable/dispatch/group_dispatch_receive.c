@@ -50,8 +50,7 @@ static int receive_raft(struct group_set *s, struct group_peer from, struct slic
 
 static bool is_about_several(enum group_msg_kind kind)
 {
-    return kind == GROUP_MSG_PING || kind == GROUP_MSG_TIMED_PING || kind == GROUP_MSG_PONG ||
-           kind == GROUP_MSG_TIMED_PONG;
+    return kind == GROUP_MSG_PING || kind == GROUP_MSG_TIMED_PING || kind == GROUP_MSG_TIMED_PONG;
 }
 
 static int receive_own(struct group_set *s, struct group_peer from, struct slice *rest,

@@ -6,7 +6,6 @@
 
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/shard/shard_impl.h"
-#include "core/protocol.h"
 
 #define PAUSE_WORK (8u << 10)
 
@@ -147,12 +146,11 @@ int group_execution_begin(struct group_execution *x, struct group_replica *r,
         return -ERR_CORRUPT;
     memcpy(x->state_row, row.data, x->state_len = row.len);
     rand_seed(&x->rows.rand, x->rows.seed = x->state.seed);
-    x->leader =
-        (struct data_leader){.follows = true,
-                             .shard = group_shard(r->group),
-                             .guarded = x->state.announced_bits != 0,
-                             .uses = s->protocol >= PROTOCOL_SHARED_MAXMEMORY ? &uses->keys : NULL,
-                             .changes = &x->changes};
+    x->leader = (struct data_leader){.follows = true,
+                                     .shard = group_shard(r->group),
+                                     .guarded = x->state.announced_bits != 0,
+                                     .uses = &uses->keys,
+                                     .changes = &x->changes};
     x->keyspace = (struct data_keyspace){.context = x,
                                          .database = r->database,
                                          .databases = s->view->groups.databases,

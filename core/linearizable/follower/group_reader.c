@@ -4,7 +4,6 @@
 #include "base/hashmap.h"
 #include "core/linearizable/follower/group_read.h"
 #include "core/linearizable/shard/shard_impl.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -240,8 +239,7 @@ static uint32_t choose_replica(const struct group_set *s, struct group_id group,
 
 static bool may_request(const struct group_reader *reader)
 {
-    return reader->set->founding != 0 && reader->set->protocol >= PROTOCOL_DATACENTERS &&
-           !reader->forgot;
+    return reader->set->founding != 0 && !reader->forgot;
 }
 
 bool group_reader_has_replica(const struct group_reader *reader, struct group_id group)

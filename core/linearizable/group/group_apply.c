@@ -64,7 +64,7 @@ static int apply_next(struct group_replica *r, size_t *bytes)
     }
     ASSERT(entry.index == index);
     *bytes += entry.data.len + RAFT_ENTRY_OVERHEAD;
-    /* Before PROTOCOL_PARTS, one entry can take longer than an election. */
+    /* A row is never split, so one entry can take longer than an election. */
     if (entry.data.len > r->set->options.slice_bytes)
         group_link_keep_alive(r->set);
     if ((rc = disk->apply(disk->log.context, &entry)) == 0)

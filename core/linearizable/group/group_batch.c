@@ -3,7 +3,6 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -428,13 +427,6 @@ static uint32_t count_copies(void *replica, uint64_t *index)
     return copies;
 }
 
-/* After an upgrade, an idle database begins to count its bytes, or to report them. */
-static bool has_new_protocol(const struct group_lead *l, const struct group_set *s)
-{
-    return l->data.counts != (s->protocol >= PROTOCOL_CACHES) ||
-           l->data.quota.shared != (s->protocol >= PROTOCOL_SHARED_MAXMEMORY);
-}
-
 /* The set's time was read before this turn's requests, so a lease that counted from it could end early. */
 static void prepare_coordination(struct group_batch *b)
 {
@@ -447,18 +439,6 @@ static void prepare_coordination(struct group_batch *b)
     l->data.now_ms = group_clock_ms(s);
     group_leases_start_batch(b->replica);
     l->data.bytes_read = 0;
-    l->data.upgraded = s->protocol >= PROTOCOL_COORDINATION;
-    l->data.old_limits = s->protocol < PROTOCOL_LARGE;
-    l->data.stores_attempts = s->protocol >= PROTOCOL_ATTEMPTS;
-    l->data.lists_streams = s->protocol >= PROTOCOL_LISTED_STREAMS;
-    l->data.allows_imports = s->protocol >= PROTOCOL_IMPORT;
-    l->data.defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS;
-    l->data.old_hashes = s->protocol < PROTOCOL_FIELD_EXPIRY;
-    l->data.stores_extents = s->protocol >= PROTOCOL_EXTENTS;
-    if (has_new_protocol(l, s))
-        l->sweep_due_ms = 0;
-    l->data.quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY;
-    l->data.counts = s->protocol >= PROTOCOL_CACHES;
     l->data.shard = group_shard(b->replica->group);
     /* A forced recovery can reset a new shard on a node that has not learned of the split. */
     l->data.shard_bits = group_max(s->open_bits[b->replica->database],
@@ -792,7 +772,7 @@ static uint64_t start_due_ms(const struct group_replica *r)
     bool serves = !group_sweep_is_behind(r);
     uint64_t earliest_ms = group_max(l->retry_ms, l->await.until_ms);
 
-    if (has_new_protocol(l, r->set) || !l->started)
+    if (!l->started)
         return earliest_ms;
     uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
 
@@ -812,8 +792,8 @@ static uint64_t reads_due_ms(const struct group_replica *r)
     const struct group_lead *l = r->lead;
     int rc = raft_ready(r->raft);
 
-    if ((rc != 0 && rc != -ERR_BUSY) || r->set->protocol < PROTOCOL_READS_PASS_WRITES ||
-        !l->started || l->open_fragments || l->waiters.first_ready != NULL ||
+    if ((rc != 0 && rc != -ERR_BUSY) || !l->started || l->open_fragments ||
+        l->waiters.first_ready != NULL ||
         l->latest_time_ms > group_time_ms(r) + GROUP_TIME_SLACK_MS || group_rows_busy(&r->rows) ||
         !group_budget_admits_reads(r))
         return GROUP_NEVER;

@@ -9,7 +9,7 @@
  *   waiter   0x83 session(8) number(8)  see group_block.c
  *
  * A run holds the replies that one batch logs for a session. It is deleted once the forwarder has them.
- * From PROTOCOL_PIECES on, a large reply is several items with the same number, each the last of its run.
+ * A large reply is several items with the same number, each the last of its run.
  * A full table forgets the session that wrote longest ago. `horizon` is the latest term in which a
  * forgotten session wrote.
  *
@@ -23,7 +23,7 @@
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_rows.h"
 
-/* The tag of each piece of a reply but the last. An older version takes the outcome for unknown. */
+/* The tag of each piece of a reply but the last. */
 #define GROUP_DEDUP_MORE ERR_UNKNOWN
 
 /* A session's row. */

@@ -15,8 +15,7 @@
  *   - In this attempt, the leader defers each request whose predecessor it has deferred.
  *   - Later attempts send garbage in its place.
  *
- * From PROTOCOL_DEFERRAL on, a FORWARD to a shard has a *label* for each request. From PROTOCOL_COLD_DEFERRAL on, so has one to
- * an unsharded database. The numbers are little-endian.
+ * A FORWARD has a *label* for each request of a client. The numbers are little-endian.
  *
  *   label     client(4) behind(2) age_ms(6)
  *   outcome   an item with the tag ERR_LOCKED: the leader's time(8), which becomes the age of a request that has none */

@@ -92,8 +92,6 @@ void group_depend_end_batch(struct group_batch *b, uint64_t last_index)
     }
     if (b->shared.phase != DATA_STATE_UNKNOWN)
         note_state(d, &b->shared.state, last_index);
-    else if (!b->lead->data.counts) /* a batch does not share a state of an older format */
-        d->has_state = false;
 }
 
 uint64_t group_depend_index(const struct group_batch *b)

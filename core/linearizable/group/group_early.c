@@ -2,7 +2,6 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "base/varint.h"
-#include "core/protocol.h"
 
 /* Consecutive requests whose replies leave, or have left, with the commit of this entry. */
 struct early_run {
@@ -116,8 +115,7 @@ static bool take_ticket(struct group_batch *b, uint64_t least, struct raft_ticke
 {
     struct raft *raft = b->replica->raft;
 
-    if (least == GROUP_NEVER || b->set->protocol < PROTOCOL_READS_PASS_WRITES ||
-        GROUP_BUG(READ_AWAITS_ALL_WRITES))
+    if (least == GROUP_NEVER || GROUP_BUG(READ_AWAITS_ALL_WRITES))
         return false;
     uint64_t index = group_max(least, group_depend_index(b));
 

@@ -10,7 +10,6 @@
  * that it has passed commute with it, so the history is the same whether they commit or not.
  *
  * Such a reply has its place in the leader's queue like any other, before its placeholder. A second ticket lets it leave sooner.
- * This needs PROTOCOL_READS_PASS_WRITES.
  *
  * While nothing is uncommitted, reads use plain ANSWER messages, which cost less. If a write then joins their batch, they get a
  * ticket of their own. */

@@ -3,9 +3,7 @@
  * An attempt sends the unanswered requests from the oldest on, to one leader in one term. Replies are
  * accepted only from the current attempt, and but for EARLY ones only in order.
  * After any loss a new attempt begins. */
-#include "base/varint.h"
 #include "core/linearizable/group/group_impl.h"
-#include "core/protocol.h"
 
 /* Progress keeps a request alive for only so many attempts, because it may be what makes each of them fail. */
 #define PATIENT_ATTEMPTS 8
@@ -187,7 +185,7 @@ static int admit_to_long_session(const struct group_set *s, const struct group_f
 {
     ASSERT(f->end - f->floor - f->withdrawn <= LIMIT_GROUP_PENDING);
     if (f->end - f->floor - f->withdrawn == LIMIT_GROUP_PENDING ||
-        s->pending >= GROUP_SPAN_REQUESTS || s->protocol < PROTOCOL_READS_PASS_WRITES)
+        s->pending >= GROUP_SPAN_REQUESTS)
         return -ERR_BUSY;
     /* The leader would have forgotten whether it has deferred the connection's previous request. */
     return pipeline->group.number == f->group.number && !is_answered(f, pipeline->last) &&
@@ -214,7 +212,7 @@ int group_forwarder_submit(struct group_set *s, struct group_forwarder *f,
         pipeline->first_read = pipeline->last_read = 0;
     uint8_t keeps = is_distant(s, f) ? keep_in_advance(f, pipeline, &flags) : 0;
 
-    if (flags == 0 && s->protocol >= PROTOCOL_EARLY_READS)
+    if (flags == 0)
         flags = is_answered(f, pipeline->last) ? GROUP_FIRST
                 : pipeline->last == f->end - 1 ? GROUP_NEXT
                                                : 0;
@@ -661,7 +659,7 @@ static uint32_t backlog_ms(const struct group_set *s, const struct group_forward
 
         since_ms = group_min(since_ms, own_ms - group_min(own_ms, timeout_ms(s, f)));
     }
-    if (since_ms == GROUP_NEVER || s->protocol < PROTOCOL_BACKLOG)
+    if (since_ms == GROUP_NEVER)
         return 0;
     return (uint32_t)group_min(s->now_ms - group_min(since_ms, s->now_ms) + 1, UINT32_MAX);
 }
@@ -673,7 +671,7 @@ static bool add_labels(struct group_set *s, struct group_forwarder *f, uint64_t 
     size_t len = (end - f->unsent) * GROUP_LABEL_BYTES;
 
     f->has_labels |= s->open_bits[group_database(f->group)] != 0 && !f->is_control &&
-                     s->protocol >= PROTOCOL_DEFERRAL && !GROUP_BUG(SHARD_LOCK_STOPS_SESSION);
+                     !GROUP_BUG(SHARD_LOCK_STOPS_SESSION);
     if (!f->has_labels || len == 0)
         return true;
     uint8_t *to = buf_reserve(&s->labels, len);
@@ -767,12 +765,6 @@ static void upload(struct group_set *s, struct group_forwarder *f, size_t most)
 /* Returns false if the request must wait: for those before it, or for the leader's answer. */
 static bool forward_large(struct group_set *s, struct group_forwarder *f)
 {
-    if (!group_link_speaks(s, f->peer.member, PROTOCOL_LARGE)) {
-        if (item_bytes(f, f->unsent) > LIMIT_GROUP_REQUEST + 1 + varint_size(LIMIT_GROUP_REQUEST))
-            return false;
-        forward(s, f, f->unsent + 1);
-        return true;
-    }
     if (f->unsent > f->floor)
         return false;
     if (!f->upload.requested) {
@@ -874,8 +866,7 @@ uint64_t group_forwarder_turn(struct group_set *s, struct group_forwarder *f)
     if (s->now_ms >= f->probe_due_ms) {
         /* A message may be lost, or the announcement of another leader. */
         forward(s, f, f->unsent);
-        if (f->upload.requested && f->unsent == f->floor &&
-            group_link_speaks(s, f->peer.member, PROTOCOL_LARGE))
+        if (f->upload.requested && f->unsent == f->floor)
             upload(s, f, 0);
         if (doubts_leader(s, f))
             find_leader(s, f);

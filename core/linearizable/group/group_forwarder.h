@@ -15,7 +15,7 @@ struct group_peer {
  * logged, because a second execution would see that write. */
 #define GROUP_KEEP 4
 
-/* More flags, for plain reads (group_cold.h), from PROTOCOL_EARLY_READS on. */
+/* More flags, for plain reads (group_cold.h). */
 #define GROUP_FIRST 64  /* every earlier request of its connection has its reply */
 #define GROUP_NEXT  128 /* the previous request of the session is its connection's previous one */
 

@@ -1,8 +1,7 @@
 /* The data of a RAFT_ENTRY_DATA. This is a format on disk and on the wire. Pure.
  *
- * A batch is normally one entry, whose data are its effects (core/linearizable/data/data_effects.h). From
- * PROTOCOL_PARTS on, a large batch is logged in several entries, so that no replica copies, sends or
- * applies all of it at once:
+ * A batch is normally one entry, whose data are its effects (core/linearizable/data/data_effects.h). A large batch
+ * is logged in several entries, so that no replica copies, sends or applies all of it at once:
  *
  *   fragment   0x80 (first), 0x81 (middle) or 0x82 (last), then effects
  *

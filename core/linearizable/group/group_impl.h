@@ -47,7 +47,7 @@ struct group_path {
 
     /* The latest answer to a ping. */
     uint64_t requested_ms, answered_ms; /* 0: none has come */
-    bool has_clock;                     /* false before PROTOCOL_GROUP_TIME */
+    bool has_clock;                     /* false before the first answer */
     int64_t offset_ms;
 
     /* From the latest BUSY message. */
@@ -131,7 +131,6 @@ struct group_set {
     uint32_t first_turn; /* the replica with which the next turn begins */
     bool stopping;
     uint32_t cut_off;                       /* bit d: group_place_is_cut_off() */
-    uint32_t protocol;                      /* the newest that all members speak */
     struct group_path paths[LIMIT_MEMBERS]; /* by member */
 
     /* By group. They are in the set's allocation, and only those of known groups are ever touched. */
@@ -301,11 +300,9 @@ uint64_t group_link_ping(struct group_set *s);
 /* Ping in the middle of long work, if that is due by the host's clock. */
 void group_link_keep_alive(struct group_set *s);
 
-/* Do that member and this node speak this protocol version? */
-bool group_link_speaks(const struct group_set *s, uint16_t member, uint8_t protocol);
 /* The members or the leader of a group may have changed. For a while its pings go to other nodes too. */
 void group_link_stir(struct group_replica *r);
-/* `running` is that of a PONG or TIMED_PONG about the groups from `first` on. */
+/* `running` is that of a TIMED_PONG about the groups from `first` on. */
 void group_link_on_pong(struct group_set *s, uint16_t member, uint32_t first, uint32_t running);
 /* Answer a PING or TIMED_PING. */
 void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m);
@@ -313,7 +310,6 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
 /* group_path.c: round trips to the other nodes, and their clocks. */
 /* Another node has measured this round trip to this one. */
 void group_path_add_round_trip(struct group_set *s, uint16_t member, uint64_t round_trip_ms);
-/* `m` is NULL for a PONG. */
 void group_path_on_pong(struct group_set *s, uint16_t member, const struct group_msg_TIMED_PONG *m);
 /* The member has announced pauses of this length. 0 withdraws that. */
 void group_path_on_busy(struct group_set *s, uint16_t member, uint32_t pause_ms);

@@ -3,7 +3,6 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/data/data_evict.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -410,19 +409,6 @@ static int64_t count_requests(const struct group_msg_FORWARD *m)
     return valid ? (int64_t)count : -1;
 }
 
-/* A bound proves that all members speak the version, even if this worker's view is behind. */
-uint64_t group_lead_commit_for(const struct group_replica *r, const struct group_session *session)
-{
-    const struct group_set *s = r->set;
-    uint16_t member = session->peer.member;
-
-    return s->protocol >= PROTOCOL_DATACENTERS || r->bound_ms != 0 ||
-                   (member < s->view->member_count &&
-                    group_link_speaks(s, member, PROTOCOL_DATACENTERS))
-               ? raft_committed(r->raft)
-               : 0;
-}
-
 static void send_answer(struct group_replica *r, const struct group_session *session,
                         uint64_t first, struct buf *replies)
 {
@@ -434,14 +420,13 @@ static void send_answer(struct group_replica *r, const struct group_session *ses
         l->committed_shards = l->shards;
     group_link_send_replies(
         r->set, session->peer, r->group,
-        &(struct group_msg){GROUP_MSG_ANSWER,
-                            .u.ANSWER = {.session_id = session->id,
-                                         .attempt = session->attempt,
-                                         .first = first,
-                                         .woken = session->woken,
-                                         .commit = group_lead_commit_for(r, session),
-                                         .shard_bits = l->committed_shards.bits,
-                                         .ordered = l->committed_shards.ordered}},
+        &(struct group_msg){GROUP_MSG_ANSWER, .u.ANSWER = {.session_id = session->id,
+                                                           .attempt = session->attempt,
+                                                           .first = first,
+                                                           .woken = session->woken,
+                                                           .commit = raft_committed(r->raft),
+                                                           .shard_bits = l->committed_shards.bits,
+                                                           .ordered = l->committed_shards.ordered}},
         replies);
 }
 
@@ -450,14 +435,14 @@ void group_lead_send_outcome(struct group_replica *r, struct group_session *sess
 {
     ASSERT(outcome.len > 0);
     ASSERT(!session->broken);
-    group_link_send(r->set, session->peer, r->group,
-                    &(struct group_msg){GROUP_MSG_WOKEN,
-                                        .u.WOKEN = {.session_id = session->id,
-                                                    .attempt = session->attempt,
-                                                    .count = ++session->woken,
-                                                    .waiter = waiter,
-                                                    .outcome = outcome,
-                                                    .commit = group_lead_commit_for(r, session)}});
+    group_link_send(
+        r->set, session->peer, r->group,
+        &(struct group_msg){GROUP_MSG_WOKEN, .u.WOKEN = {.session_id = session->id,
+                                                         .attempt = session->attempt,
+                                                         .count = ++session->woken,
+                                                         .waiter = waiter,
+                                                         .outcome = outcome,
+                                                         .commit = raft_committed(r->raft)}});
 }
 
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held)
@@ -475,12 +460,11 @@ static void send_early(struct group_replica *r, struct group_held *held)
     ASSERT(held->early && held->attempt == held->session->attempt);
     group_link_send_replies(
         r->set, held->session->peer, r->group,
-        &(struct group_msg){GROUP_MSG_EARLY,
-                            .u.EARLY = {.session_id = held->session->id,
-                                        .attempt = held->attempt,
-                                        .first = held->first,
-                                        .commit = group_lead_commit_for(r, held->session),
-                                        .in_window = held->in_window}},
+        &(struct group_msg){GROUP_MSG_EARLY, .u.EARLY = {.session_id = held->session->id,
+                                                         .attempt = held->attempt,
+                                                         .first = held->first,
+                                                         .commit = raft_committed(r->raft),
+                                                         .in_window = held->in_window}},
         &held->replies);
 }
 

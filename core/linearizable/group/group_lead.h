@@ -209,8 +209,6 @@ void group_lead_drop_held(struct group_held *held);
 /* Take replies out of the leader's queue, at any place. The second sends and frees them. */
 void group_lead_dequeue(struct group_lead *l, struct group_held *held);
 void group_lead_deliver(struct group_replica *r, struct group_held *held);
-/* The `commit` of a message with replies. */
-uint64_t group_lead_commit_for(const struct group_replica *r, const struct group_session *session);
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held);
 /* For waiter 0 the outcome is a revision: see group_watch_report(). */
 void group_lead_send_outcome(struct group_replica *r, struct group_session *session,

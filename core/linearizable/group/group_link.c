@@ -5,7 +5,6 @@
  * a shard above 0 nothing new gives it no turn. */
 #include "base/check.h"
 #include "core/linearizable/group/group_lead.h"
-#include "core/protocol.h"
 
 /* Nodes outside a group get its heartbeat with every so many pings. It lets a removed replica leave. */
 #define OUTSIDER_PINGS 10
@@ -150,21 +149,10 @@ static bool concerns(const struct group_replica *r, const struct node_id *node)
     return raft_config_find(raft_members(r->raft), node) != NULL;
 }
 
-bool group_link_speaks(const struct group_set *s, uint16_t member, uint8_t protocol)
-{
-    return s->view->members[member].protocol >= protocol &&
-           s->view->members[s->view->self].protocol >= protocol;
-}
-
-static bool measures(const struct group_set *s, uint16_t member)
-{
-    return group_link_speaks(s, member, PROTOCOL_GROUP_TIME);
-}
-
 /* It goes before the heartbeats, which start the followers' timers. */
-static void encode_busy(struct group_set *s, uint16_t member)
+static void encode_busy(struct group_set *s)
 {
-    if (s->now_ms < s->busy_until_ms && group_link_speaks(s, member, PROTOCOL_LARGE))
+    if (s->now_ms < s->busy_until_ms)
         (void)group_msg_encode(
             &s->out,
             &(struct group_msg){GROUP_MSG_BUSY, .u.BUSY = {.founding = s->founding,
@@ -174,13 +162,11 @@ static void encode_busy(struct group_set *s, uint16_t member)
 static void send_ping(struct group_set *s, struct group_peer to, uint32_t first, uint32_t untimed)
 {
     const struct group_path *path = group_path_answered(s, to.member);
-    struct group_msg m = {.kind = GROUP_MSG_PING};
+    struct group_msg m = {GROUP_MSG_TIMED_PING,
+                          .u.TIMED_PING = {.sent_ms = group_clock_ms(s), .untimed = untimed}};
 
     ASSERT(to.member != s->view->self);
-    if (measures(s, to.member))
-        m = (struct group_msg){GROUP_MSG_TIMED_PING,
-                               .u.TIMED_PING = {.sent_ms = group_clock_ms(s), .untimed = untimed}};
-    if (measures(s, to.member) && path != NULL && path->has_clock)
+    if (path != NULL)
         m.u.TIMED_PING.round_trip_ms =
             (uint32_t)group_min(path->answered_ms - path->requested_ms + 1, UINT32_MAX);
     group_link_send(s, to, group_id(first), &m);
@@ -194,6 +180,7 @@ void group_link_on_ping(struct group_set *s, struct group_peer from, const struc
     ASSERT(m->kind == GROUP_MSG_PING || m->kind == GROUP_MSG_TIMED_PING);
     for (uint32_t i = 0; i < GROUP_PING_BITS; i++)
         running |= (uint32_t)(replica_at(s, first, i) != NULL) << i;
+    /* A node of protocol 9 sends PING while it does not know this node's version. */
     if (m->kind == GROUP_MSG_PING) {
         group_link_send(s, from, group_id(first),
                         &(struct group_msg){GROUP_MSG_PONG, .u.PONG.running = running});
@@ -251,7 +238,7 @@ static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, ui
         struct group_peer to = {member, workers[__builtin_ctz(groups)]};
         uint32_t untimed = 0;
 
-        encode_busy(s, member);
+        encode_busy(s);
 
         for (uint32_t left = groups; left != 0; left &= left - 1) {
             uint32_t i = (uint32_t)__builtin_ctz(left);
@@ -264,8 +251,7 @@ static void ping_groups(struct group_set *s, uint16_t member, uint32_t first, ui
             if (!raft_heartbeat(r->raft, node, &heartbeat))
                 continue;
             (void)group_msg_encode_raft(&s->out, &heartbeat);
-            if (heartbeat.u.HEARTBEAT.to != 0 && measures(s, member) &&
-                (first == 0 || full_round || r->eager_rounds > 0))
+            if (heartbeat.u.HEARTBEAT.to != 0 && (first == 0 || full_round || r->eager_rounds > 0))
                 group_time_encode(r);
             group_replica_offer_reload(r, node);
         }

@@ -95,7 +95,7 @@ int group_msg_encode(struct buf *out, const struct group_msg *m)
     bool ends_with_commit =
         m->kind == GROUP_MSG_ANSWER || (m->kind >= GROUP_MSG_WOKEN && m->kind <= GROUP_MSG_PIECE);
 
-    /* Older peers refuse the fields of protocol 6. */
+    /* The decoder supplies trailing zeros. */
     if (m->kind == GROUP_MSG_ANSWER && m->u.ANSWER.shard_bits == 0 && m->u.ANSWER.ordered == 0)
         count -= 2;
     else if (m->kind == GROUP_MSG_ANSWER)
@@ -112,7 +112,6 @@ int group_msg_encode_raft(struct buf *out, const struct raft_msg *m)
     struct raft_msg copy = *m;
     unsigned count = raft_fields(&copy, fields);
 
-    /* Older peers refuse the fields of protocol 9. */
     if (m->kind == RAFT_MSG_HEARTBEAT && m->u.HEARTBEAT.advancing == 0)
         count -= m->u.HEARTBEAT.retained == 0 ? 2 : 1;
     if (m->kind == RAFT_MSG_SNAPSHOT && m->u.SNAPSHOT.nonce == 0)

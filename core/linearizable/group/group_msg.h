@@ -5,8 +5,7 @@
  *   field     a varint; for BYTES a length and the bytes
  *   item      a tag(1), a length and the bytes: one request or reply
  *
- * A field that the sender lacks is 0 or empty. A sender adds fields only in a later protocol version. It leaves out a
- * `commit` or `backlog_ms` of 0, which earlier versions would refuse. */
+ * A field that the sender lacks is 0 or empty. A sender adds fields only in a later protocol version. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_MSG_H
 #define CLOCKWISE_CORE_GROUP_GROUP_MSG_H
 
@@ -34,7 +33,7 @@ static inline bool group_msg_is_raft(struct slice payload)
 int group_msg_decode(struct slice *rest, struct group_msg *m);
 int group_msg_decode_raft(struct slice *rest, struct raft_msg *m);
 
-/* A request that is answered early stays in its session until those before it end. From PROTOCOL_READS_PASS_WRITES on, it does not count
+/* A request that is answered early stays in its session until those before it end. It does not count
  * toward LIMIT_GROUP_PENDING while all sessions of the worker have fewer requests than this. */
 #define GROUP_SPAN_REQUESTS 65536
 

@@ -114,11 +114,6 @@ void group_path_on_pong(struct group_set *s, uint16_t member, const struct group
     uint64_t now_ms = group_max(group_clock_ms(s), s->now_ms);
 
     ASSERT(p->requested_ms <= p->answered_ms);
-    if (m == NULL) {
-        p->answered_ms = now_ms;
-        p->has_clock = false;
-        return;
-    }
     if (m->sent_ms < p->requested_ms || m->sent_ms > now_ms || m->wall_ms >= GROUP_TIME_LIMIT_MS)
         return;
     p->requested_ms = m->sent_ms;

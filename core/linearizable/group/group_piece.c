@@ -4,7 +4,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/group/group_batch.h"
-#include "core/protocol.h"
 
 /* A large reply is copied, logged and sent in pieces, one in each turn. */
 
@@ -13,10 +12,9 @@ bool group_piece_start(struct group_batch *b, bool logged)
     size_t total = resp_len(&b->lead->reply);
 
     ASSERT(b->piece_total == 0);
-    if (b->flags & GROUP_BLOCKS &&
-        (b->set->protocol < PROTOCOL_LARGE || total <= b->set->options.large_bytes))
+    if (b->flags & GROUP_BLOCKS && total <= b->set->options.large_bytes)
         return false;
-    if (b->set->protocol < PROTOCOL_PIECES || total <= 2 * (size_t)b->set->options.slice_bytes)
+    if (total <= 2 * (size_t)b->set->options.slice_bytes)
         return false;
     b->piece_total = total;
     b->logs_pieces = logged;
@@ -67,12 +65,11 @@ void group_piece_send(struct group_replica *r, struct group_held *held)
         session->released = held->first + 1;
     group_link_send_replies(
         r->set, session->peer, r->group,
-        &(struct group_msg){GROUP_MSG_PIECE,
-                            .u.PIECE = {.session_id = session->id,
-                                        .attempt = held->attempt,
-                                        .number = held->first,
-                                        .offset = held->piece_offset,
-                                        .total = held->piece_total,
-                                        .commit = group_lead_commit_for(r, session)}},
+        &(struct group_msg){GROUP_MSG_PIECE, .u.PIECE = {.session_id = session->id,
+                                                         .attempt = held->attempt,
+                                                         .number = held->first,
+                                                         .offset = held->piece_offset,
+                                                         .total = held->piece_total,
+                                                         .commit = raft_committed(r->raft)}},
         &held->replies);
 }

@@ -3,7 +3,6 @@
 
 #include "base/check.h"
 #include "core/planted.h"
-#include "core/protocol.h"
 
 /* The leaders of so many consecutive shards are spread together. It bounds the work for one group. */
 #define SPREAD_SHARDS 64
@@ -364,8 +363,7 @@ uint32_t group_place_leader_first(const struct ring_view *view, const struct rin
     uint16_t placed[LIMIT_REPLICAS];
     uint32_t count = group_place(view, index, group, placed);
     uint32_t at_home = count_at_home(view, placed, count);
-    bool spreads = at_home > 1 && group_exists(&view->groups, group_database(group)) &&
-                   ring_protocol(view) >= PROTOCOL_EVEN_LEADERS;
+    bool spreads = at_home > 1 && group_exists(&view->groups, group_database(group));
     uint32_t leader = spreads ? leader_of_shard(view, index, group) : 0;
 
     for (uint32_t i = 0; i < count; i++)

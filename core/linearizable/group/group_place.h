@@ -177,8 +177,7 @@ void group_place_rotate(const struct ring_view *view, struct group_id group, uin
                         uint32_t count);
 
 /* The members of group_place(), the preferred leader first. That is the first primary at home, unless another voter there leads fewer groups on
- * the group's worker, or as many there and fewer in all. Older nodes always prefer the first primary, so this does too
- * until every member speaks PROTOCOL_EVEN_LEADERS. It does not depend on which members are up.
+ * the group's worker, or as many there and fewer in all. It does not depend on which members are up.
  * Shard 0 is compared with shard 0 of the other databases, and any other shard with the lower shards of its own. So a new
  * shard moves no other leader. Nor does a rotation, which is applied last. */
 uint32_t group_place_leader_first(const struct ring_view *view, const struct ring_index *index,

@@ -5,7 +5,6 @@
  * the forwarder's timeouts start again from the moment that the message names. So the errors of a leader that is gone,
  * cut off or stuck come one timeout after its last work. */
 #include "core/linearizable/group/group_lead.h"
-#include "core/protocol.h"
 
 /* One transaction of a large flush can outlast request_timeout on a disk that works. */
 #define FLUSH_STEP_MS 10000
@@ -35,12 +34,10 @@ void group_progress_update(struct group_replica *r, uint64_t flushed_rows)
 static void send_progress(struct group_replica *r, struct group_peer to, uint64_t idle_ms)
 {
     ASSERT(r->lead != NULL);
-    if (group_link_speaks(r->set, to.member, PROTOCOL_LARGE))
-        group_link_send(
-            r->set, to, r->group,
-            &(struct group_msg){
-                GROUP_MSG_PROGRESS,
-                .u.PROGRESS = {.era = r->lead->era, .term = r->lead->term, .idle_ms = idle_ms}});
+    group_link_send(r->set, to, r->group,
+                    &(struct group_msg){GROUP_MSG_PROGRESS, .u.PROGRESS = {.era = r->lead->era,
+                                                                           .term = r->lead->term,
+                                                                           .idle_ms = idle_ms}});
 }
 
 void group_progress_report(struct group_replica *r, struct group_peer to, bool queued)

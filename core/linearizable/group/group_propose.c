@@ -2,7 +2,6 @@
 #include "core/linearizable/group/group_batch.h"
 
 #include "core/linearizable/group/group_fragment.h"
-#include "core/protocol.h"
 
 /* The last request of an ordinary batch takes it a little beyond batch_bytes, which is one slice too. */
 void group_propose_begin(struct group_batch *b, struct group_proposal *p)
@@ -10,9 +9,7 @@ void group_propose_begin(struct group_batch *b, struct group_proposal *p)
     size_t slice = b->set->options.slice_bytes;
 
     ASSERT(b->error == 0 && buf_len(&b->lead->run) == 0);
-    *p = (struct group_proposal){.logged_to = b->start,
-                                 .sliced = b->logged > slice + slice / 4 &&
-                                           ring_protocol(b->set->view) >= PROTOCOL_PARTS};
+    *p = (struct group_proposal){.logged_to = b->start, .sliced = b->logged > slice + slice / 4};
     if (p->sliced)
         group_buffer_reset(&b->lead->effects); /* freeing megabytes is a turn's work too */
 }

@@ -10,10 +10,6 @@ int group_receive_message(struct group_set *s, struct group_peer from, const str
     case GROUP_MSG_TIMED_PING:
         group_link_on_ping(s, from, m);
         return 0;
-    case GROUP_MSG_PONG:
-        group_path_on_pong(s, from.member, NULL);
-        group_link_on_pong(s, from.member, m->u.PONG.group, m->u.PONG.running);
-        return 0;
     case GROUP_MSG_TIMED_PONG:
         group_path_on_pong(s, from.member, &m->u.TIMED_PONG);
         group_link_on_pong(s, from.member, m->u.TIMED_PONG.group, m->u.TIMED_PONG.running);

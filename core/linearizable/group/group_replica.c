@@ -4,7 +4,6 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/value/data_restore.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -262,9 +261,8 @@ void group_replica_damaged(struct group_replica *r)
 static void update_room(struct group_replica *r, const struct group_disk_news *news)
 {
     raft_room_set_short(r->raft, news->space >= SPACE_SHORT);
-    raft_room_set_full(r->raft, news->admission != SPACE_OPEN &&
-                                    r->set->protocol >= PROTOCOL_FULL_FOLLOWERS &&
-                                    !GROUP_BUG(SHARD_FULL_FOLLOWER_SILENT));
+    raft_room_set_full(r->raft,
+                       news->admission != SPACE_OPEN && !GROUP_BUG(SHARD_FULL_FOLLOWER_SILENT));
     if (r->lead == NULL)
         return;
     bool is_short = raft_room_is_short(r->raft);
@@ -345,22 +343,16 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
         group_replica_damaged(r);
     if (!r->damaged)
         raft_compact(r->raft, &news.discard);
-    raft_retain_set_upgraded(r->raft, s->protocol >= PROTOCOL_LOG_RETENTION);
-    raft_set_upgraded(r->raft, s->protocol >= PROTOCOL_GROUP_TIME && s->protocol >= PROTOCOL_ROOM);
-    raft_snapshot_set_upgraded(r->raft, s->protocol >= PROTOCOL_STANDBYS);
-    raft_snapshot_set_resumable(r->raft, s->protocol >= PROTOCOL_RESUMED_SNAPSHOTS);
     raft_copy_set_sizes(r->raft, news.snapshot_bytes, news.log_room_bytes);
     raft_copy_set_floor(r->raft, s->options.throttle_floor);
     /* A stretched group may have voters that are not held. */
     bool yields = group_failover_is_held(r) && group_is_distant(s->view, r->database);
 
-    /* A throttled follower stays fit, which tells its leader to wait. Older protocols cannot say that. */
+    /* A throttled follower stays fit, which tells its leader to wait. */
     if (news.admission == SPACE_THROTTLED)
-        yields |= status.role == RAFT_LEADER || s->protocol < PROTOCOL_FULL_FOLLOWERS;
+        yields |= status.role == RAFT_LEADER;
     raft_set_unfit(r->raft, news.unfit || s->stopping || s->view->clock_ms != 0 || yields);
-    raft_set_degraded(r->raft, s->protocol >= PROTOCOL_DEGRADED_NODES
-                                   ? s->view->members[s->view->self].degraded
-                                   : DEGRADED_NO);
+    raft_set_degraded(r->raft, s->view->members[s->view->self].degraded);
     update_room(r, &news);
     return true;
 }

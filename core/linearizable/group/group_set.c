@@ -1,8 +1,6 @@
 /* A group set's life, and how it follows the ring view and the links. */
 #include "core/linearizable/group/group_lead.h"
 
-#include "core/protocol.h"
-
 #include <stdlib.h>
 
 #define BATCH_BYTES  (256u << 10)
@@ -209,7 +207,6 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
 
     ASSERT(view->self < view->member_count);
     s->view = view;
-    s->protocol = ring_protocol(view);
     s->founding = view->groups.founding;
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
         add_shards(s, database, view->shards[database].announced_bits);

@@ -221,17 +221,15 @@ void group_set_view(struct group_set *s, const struct ring_view *view,
 /* Requests. */
 
 enum group_request_flags {
-    GROUP_WRITE = 1, /* it may change keys, so it must be executed at most once */
-    GROUP_FREES =
-        2, /* with GROUP_WRITE: it only deletes; a leader before PROTOCOL_ROOM needs this */
+    GROUP_WRITE = 1,  /* it may change keys, so it must be executed at most once */
+    GROUP_FREES = 2,  /* with GROUP_WRITE: it only deletes */
     GROUP_SCRIPT = 8, /* the host executes it */
     GROUP_BLOCKS =
         16, /* with GROUP_WRITE: one command of LIMIT_GROUP_BLOCKING bytes that may wait */
-    /* With GROUP_BLOCKS, instead of GROUP_WRITE: a read that may wait. After group_dispatch_cancel() it has a reply too.
-     * It needs PROTOCOL_COORDINATION, and for XREAD PROTOCOL_STREAM_WATCHERS. */
+    /* With GROUP_BLOCKS, instead of GROUP_WRITE: a read that may wait. After group_dispatch_cancel() it has a reply too. */
     GROUP_WATCHES = 32,
     /* Without GROUP_BLOCKS: host.track gets the keys that it reads, and their later changes. It needs
-     * PROTOCOL_TRACKING, and a mode other than GROUP_TRACK_OFF. */
+     * a mode other than GROUP_TRACK_OFF. */
     GROUP_TRACKED = 32,
     GROUP_HAS_MISSED = 256 /* only for host.script: an earlier execution has missed a page */
 };
@@ -246,10 +244,8 @@ struct group_pipeline {
 };
 
 /* Send a request (core/linearizable/data/data_request.h) of at most LIMIT_GROUP_LARGE bytes, which are copied.
- * Before PROTOCOL_LARGE the limit is LIMIT_GROUP_REQUEST. Requests
- * for one group take effect in the order of submission, but a read may pass those of other connections.
- * Before a connection changes its group, the
- * host waits for its replies. After an error no reply will come:
+ * Requests for one group take effect in the order of submission, but a read may pass those of other connections.
+ * Before a connection changes its group, the host waits for its replies. After an error no reply will come:
  *   -ERR_AGAIN  submit it again after this connection's earlier requests have their replies
  *   -ERR_BUSY   too many requests wait: submit it again after any reply
  *   -ERR_NOMEM */

@@ -4,7 +4,7 @@
  *   slots   0x0c   up to GROUP_SLOTS records of struct group_slot, the most recently saved one first
  *
  * The row is replicated like any other, so every replica keeps the same part of the log, also after a restart.
- * core/linearizable/copy/group_archive.h writes it, and the disk reads it. It needs PROTOCOL_LOG_ARCHIVING. */
+ * core/linearizable/copy/group_archive.h writes it, and the disk reads it. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_SLOTS_H
 #define CLOCKWISE_CORE_GROUP_GROUP_SLOTS_H
 

@@ -1,8 +1,6 @@
 /* Defers the requests that wait long for the disk. See group_stall.h. */
 #include "core/linearizable/group/group_batch.h"
 
-#include "core/protocol.h"
-
 /* About the time of a lookup on a network disk. */
 #define CHECK_MS 3
 
@@ -36,7 +34,7 @@ void group_stall_watch(struct group_batch *b, struct group_session *session)
 {
     struct group_label label = label_at(session, session->first);
 
-    if (label.client == 0 || b->set->protocol < PROTOCOL_COLD_DEFERRAL)
+    if (label.client == 0)
         return;
     if (label.age_ms != 0)
         session->stall.watched = group_max(session->stall.watched, session->first);

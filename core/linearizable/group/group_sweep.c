@@ -14,7 +14,6 @@
 #include "core/linearizable/lock/data_cmd_lease.h"
 #include "core/linearizable/stream/stream_sweep.h"
 #include "core/linearizable/value/data_value.h"
-#include "core/protocol.h"
 
 #define SWEEP_AT_LEAST_MS 1000 /* while keys can expire, because the wall clock may jump */
 #define SWEEP_STEPS       4
@@ -100,7 +99,7 @@ enum rewind_step { REWIND_DONE, REWIND_MORE, REWIND_FETCHING, REWIND_POSTPONED }
  * gone. */
 static enum rewind_step rewind_step(struct group_batch *b)
 {
-    ASSERT(b->set->protocol >= PROTOCOL_GROUP_TIME && is_ahead(b, b->lead->latest_time_ms));
+    ASSERT(is_ahead(b, b->lead->latest_time_ms));
     struct data_txn txn;
     uint32_t most = begin_step(b, GROUP_JOB_STATE, &txn);
     bool ahead = is_ahead(b, txn.state.time_ms);
@@ -131,8 +130,7 @@ bool group_sweep_rewind(struct group_batch *b)
 
     ASSERT(b->error == 0 && l->time_agreed);
     l->latest_time_ms = group_max(l->latest_time_ms, b->time_ms);
-    if (!is_ahead(b, l->latest_time_ms) || b->set->protocol < PROTOCOL_GROUP_TIME ||
-        GROUP_BUG(TIME_NEVER_REWINDS))
+    if (!is_ahead(b, l->latest_time_ms) || GROUP_BUG(TIME_NEVER_REWINDS))
         return true;
     for (unsigned step = 0;
          result == REWIND_MORE && step < SWEEP_STEPS && b->logged < b->set->options.batch_bytes;

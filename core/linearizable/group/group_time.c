@@ -12,7 +12,7 @@
 struct clocks {
     int64_t sorted_ms[LIMIT_RAFT_MEMBERS];
     uint32_t count;
-    uint32_t voters, answered; /* an answer has no clock before PROTOCOL_GROUP_TIME */
+    uint32_t voters, answered;
 };
 
 static uint64_t distance_ms(int64_t a_ms, int64_t b_ms)
@@ -58,10 +58,10 @@ static void collect_clocks(const struct group_replica *r, struct clocks *out)
         if (config->members[i].learner || member == s->view->self || path == NULL)
             continue;
         /* Before the election, this worker may have pinged the member only seldom. */
-        if ((path->has_clock ? path->requested_ms : path->answered_ms) < r->lead->elected_ms)
+        if (path->requested_ms < r->lead->elected_ms)
             continue;
         out->answered++;
-        if (path->has_clock && !GROUP_BUG(TIME_OF_LEADER))
+        if (!GROUP_BUG(TIME_OF_LEADER))
             add_clock(out, path->offset_ms);
     }
 }

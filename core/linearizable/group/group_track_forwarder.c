@@ -6,7 +6,6 @@
 #include "core/linearizable/group/group_impl.h"
 
 #include "base/varint.h"
-#include "core/protocol.h"
 
 static void invalidate_all(struct group_set *s, struct group_id group)
 {
@@ -19,8 +18,7 @@ static void send_heartbeat(struct group_set *s, struct group_id group)
     struct group_forwarder *f = &s->forwarders[group.number];
     struct group_tracking *t = &f->tracking;
     uint8_t mode = (uint8_t)t->mode;
-    bool sent = s->protocol >= PROTOCOL_TRACKING &&
-                group_forwarder_submit(s, f, &(struct group_pipeline){0}, GROUP_NO_TOKEN,
+    bool sent = group_forwarder_submit(s, f, &(struct group_pipeline){0}, GROUP_NO_TOKEN,
                                        GROUP_TRACKED, slice_of(&mode, 1), slice_of(NULL, 0)) == 0;
 
     t->heartbeat = sent ? f->end - 1 : 0;

@@ -54,7 +54,7 @@ int raft_open(struct raft *r, const struct raft_options *options, const struct r
               const struct raft_stored *stored, uint64_t now_ms)
 {
     ASSERT(host->send && host->save_vote && host->append && host->truncate && host->compact);
-    ASSERT(host->term_at && host->entry_at && host->snapshot_write && host->install);
+    ASSERT(host->term_at && host->entry_at && host->snapshot_stage && host->install);
     ASSERT(host->snapshot_open && host->snapshot_read && host->snapshot_close);
     if (!options_valid(options))
         return -ERR_INVAL;
@@ -166,12 +166,6 @@ void raft_set_clock(struct raft *r, uint64_t now_ms, uint64_t wall_ms)
     r->wall_ms = wall_ms;
 }
 
-void raft_set_upgraded(struct raft *r, bool upgraded)
-{
-    CHECK_MAGIC(r, RAFT_MAGIC);
-    r->upgraded = upgraded;
-}
-
 uint64_t raft_flush(struct raft *r)
 {
     uint64_t due_ms = RAFT_NEVER;
@@ -229,9 +223,8 @@ uint8_t raft_condition(const struct raft *r)
     bool replaying = !r->damaged && !raft_state_usable(r);
 
     return (r->damaged ? RAFT_DAMAGED : 0) | (replaying ? RAFT_REPLAYING : 0) |
-           (r->unfit ? RAFT_UNFIT : 0) |
-           (r->upgraded && raft_timing_disk_is_slow(r) ? RAFT_SLOW : 0) |
-           (r->upgraded ? r->room : r->room & RAFT_FULL) | r->degraded;
+           (r->unfit ? RAFT_UNFIT : 0) | (raft_timing_disk_is_slow(r) ? RAFT_SLOW : 0) | r->room |
+           r->degraded;
 }
 
 void raft_status(const struct raft *r, struct raft_status *out)

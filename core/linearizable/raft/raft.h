@@ -61,18 +61,6 @@ int raft_replay_end(struct raft *r);
  * know the time. */
 void raft_set_clock(struct raft *r, uint64_t now_ms, uint64_t wall_ms);
 
-/* Set while every node speaks PROTOCOL_GROUP_TIME and PROTOCOL_ROOM. Only then does a replica report RAFT_SLOW
- * and RAFT_SHORT. */
-void raft_set_upgraded(struct raft *r, bool upgraded);
-
-/* Set while every node speaks PROTOCOL_STANDBYS. Only then has a snapshot to another data centre several pieces in
- * flight, and is exact for a learner. */
-void raft_snapshot_set_upgraded(struct raft *r, bool upgraded);
-
-/* Set while every node speaks PROTOCOL_RESUMED_SNAPSHOTS. Only then does a leader resume snapshots, and give each a
- * window. */
-void raft_snapshot_set_resumable(struct raft *r, bool resumable);
-
 /* Handle a message, or a heartbeat from a ping. `from` is the authenticated sender.
  *   0            handled, or ignored as outdated
  *   -ERR_STALE   refused: it is for another voter id or from an earlier era. Not the link's fault
@@ -143,9 +131,6 @@ struct raft_retention {
 
 struct raft_retention raft_log_retention(const struct raft *r);
 
-/* Set while every node speaks PROTOCOL_LOG_RETENTION. Only then does a leader tell its followers what to keep. */
-void raft_retain_set_upgraded(struct raft *r, bool upgraded);
-
 /* Discard the log up to this applied entry. Its effects must be on disk, or be written ahead of the
  * compact callback. Does nothing if the entry is already discarded. */
 void raft_compact(struct raft *r, const struct raft_point *flushed);
@@ -208,7 +193,7 @@ int raft_want_learners(struct raft *r, const struct node_id *nodes, uint32_t cou
 void raft_set_unfit(struct raft *r, bool unfit);
 
 /* A leader with a cause hands over to a voter that is better off, and no leader that can stay hands over to one that is
- * worse off. Any cause needs PROTOCOL_DEGRADED_NODES on all nodes. */
+ * worse off. */
 void raft_set_degraded(struct raft *r, enum degraded_cause cause);
 
 /* Hand leadership to the voter on this node (3.10). The attempt is abandoned after an election timeout and
@@ -272,8 +257,8 @@ bool raft_copy_status(const struct raft *r, const struct node_id *node,
 
 void raft_room_set_short(struct raft *r, bool is_short);
 
-/* The host needs the rest of its disk to flush the entries that it has. It need not be short of space yet. Only with
- * PROTOCOL_FULL_FOLLOWERS. In any version, a member that is both short of space and unfit counts as full. */
+/* The host needs the rest of its disk to flush the entries that it has. It need not be short of space yet. A member that
+ * is both short of space and unfit counts as full too. */
 void raft_room_set_full(struct raft *r, bool full);
 
 /* Is this replica short of space, or a member that it leads and can reach? A non-voting replica does not count. */

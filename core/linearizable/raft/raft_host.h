@@ -78,9 +78,11 @@ struct raft_host {
     void (*snapshot_close)(void *context, const struct node_id *to);
 
     /* Receiving a snapshot. Pieces arrive in order, once each. The host stages them beside its state;
-     * piece 0 discards what was staged. The bytes come from a peer: validate them. Returns 0,
-     * -ERR_FORMAT for invalid bytes, or another error to have the piece sent again later. */
-    int (*snapshot_write)(void *context, uint64_t piece, struct slice data);
+     * piece 0 discards what was staged, unless it is `resumed`. The host keeps the checkpoint with the staged rows.
+     * The bytes come from a peer: validate them. Returns 0, -ERR_FORMAT for invalid bytes, -ERR_STALE if it has
+     * discarded the rows, or another error to have the piece sent again: after -ERR_AGAIN, once it is ready. */
+    int (*snapshot_stage)(void *context, uint64_t piece, struct slice data, bool resumed,
+                          struct slice checkpoint);
 
     /* One write: the staged pieces become the state, with base->point as its applied entry and
      * `complete` as its complete index (struct raft_stored), and `base` is stored. The entries up to
@@ -88,7 +90,7 @@ struct raft_host {
      * The state of index 1 is empty: if `complete` is 1, no piece need be staged, and any is ignored. */
     void (*install)(void *context, const struct raft_base *base, uint64_t complete, bool keep_log);
 
-    /* The next three are for windows and for other data centres. Each may be NULL. */
+    /* The next two are for other data centres and released members. Each may be NULL. */
 
     /* Before the first piece: they should be RAFT_REMOTE_WINDOWS times as large. With `exact`, the last pieces should hold
      * the effects of the entries that the receiver would otherwise have to replay. */
@@ -97,11 +99,11 @@ struct raft_host {
     /* After the last piece of an exact snapshot: the applied entry whose state the pieces add up to. */
     struct raft_point (*snapshot_point)(void *context, const struct node_id *to);
 
-    /* The pieces before this one have arrived. With this callback, snapshot_read may ask for up to RAFT_SNAPSHOT_WINDOW
+    /* The pieces before this one have arrived. snapshot_read may ask for up to RAFT_SNAPSHOT_WINDOW
      * pieces from there on, and for any of them again. The host bounds their bytes with -ERR_AGAIN. */
     void (*snapshot_release)(void *context, const struct node_id *to, uint64_t piece);
 
-    /* Resuming a snapshot. A host has all of these and snapshot_release, or none of these. */
+    /* Resuming a snapshot. */
 
     /* The position after the piece that snapshot_read has just returned, in at most RAFT_CURSOR_BYTES. The piece stays valid. */
     struct slice (*snapshot_cursor)(void *context, const struct node_id *to, uint64_t piece);
@@ -109,11 +111,6 @@ struct raft_host {
     /* Directly before the first snapshot_read: piece 0 should begin at this cursor, which any replica may have made. The bytes come from
      * a peer. After an error the snapshot is as it was opened. */
     int (*snapshot_seek)(void *context, const struct node_id *to, struct slice cursor);
-
-    /* Like snapshot_write, but with `resumed`, piece 0 adds to the staged rows. The host keeps the checkpoint with them.
-     * -ERR_STALE: it has discarded them. -ERR_AGAIN: it wants the piece again once it is ready. */
-    int (*snapshot_stage)(void *context, uint64_t piece, struct slice data, bool resumed,
-                          struct slice checkpoint);
 
     /* Can the host take another window of pieces? It calls raft_flush() when that becomes true. */
     bool (*snapshot_ready)(void *context);

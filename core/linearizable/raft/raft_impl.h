@@ -35,9 +35,9 @@ struct raft_stream {
     uint64_t id;           /* 0: none is open */
     uint64_t probed_id;    /* not 0: the leader awaits an offer, and will then open this stream */
     uint64_t probed_index; /* the applied index at the first probe */
-    uint64_t nonce; /* of that offer; 0: the stream began without one, and cannot be resumed */
-    bool resumed;   /* it continues the offered rows */
-    bool probed;    /* since it last went back */
+    uint64_t nonce;        /* of that offer */
+    bool resumed;          /* it continues the offered rows */
+    bool probed;           /* since it last went back */
     struct raft_point start;
     uint64_t acked;   /* the oldest without an answer */
     uint64_t next;    /* to be sent */
@@ -166,7 +166,7 @@ struct raft_follower {
     struct raft_member grant_due; /* the candidate to answer once the vote is synced */
     uint32_t votes; /* for this replica, like `grants`; 0 unless it can still win this term */
     uint64_t stream, next_piece;
-    uint64_t nonce; /* as in struct raft_stream */
+    uint64_t nonce; /* of its offer; 0: the stream began without one */
     bool receiving, piece_answer_due, piece_missing;
 };
 
@@ -187,12 +187,11 @@ struct raft {
     bool complete_flushed; /* as in struct raft_stored */
     uint8_t room;          /* RAFT_SHORT and RAFT_FULL */
     uint64_t slow_voter;   /* the last one that this replica has released, in any term */
-    bool damaged, unfit, upgraded, snapshots_upgraded, snapshots_resume;
+    bool damaged, unfit;
     uint8_t degraded; /* 0, RAFT_BAD_LINK or RAFT_DEGRADED; more is worse */
 
     /* From the last leader. 0 after a start, which keeps the whole log. RAFT_NEVER if the leader announces none. */
     struct raft_retention retained;
-    bool announces_retention;
 
     /* Writes are numbered from 1. Number 1 stands for all that raft_open() was given. */
     uint64_t writes, marked_writes, synced_writes;

@@ -93,7 +93,7 @@ uint64_t raft_entry_time(const struct raft *r)
 void raft_rewind_time(struct raft *r)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);
-    ASSERT(r->role == RAFT_LEADER && r->upgraded);
+    ASSERT(r->role == RAFT_LEADER);
     r->last.time_ms = min_u64(r->last.time_ms, r->wall_ms);
 }
 

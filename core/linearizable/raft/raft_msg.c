@@ -69,7 +69,8 @@ static bool snapshot_valid(const struct raft_msg_SNAPSHOT *m)
     if (m->stream == 0 || !in_range(m->piece) || !entry_possible(m->index, m->index_term, m->term))
         return false;
     if (m->resumed > (m->nonce != 0) ||
-        (m->nonce != 0 && raft_checkpoint_decode(m->checkpoint, &(struct raft_checkpoint){0}) != 0))
+        (m->nonce != 0 ? raft_checkpoint_decode(m->checkpoint, &(struct raft_checkpoint){0}) != 0
+                       : m->checkpoint.len > 0))
         return false;
     if (m->end_index == 0)
         return m->config.len == 0;

@@ -20,7 +20,7 @@ enum raft_condition {
     RAFT_DAMAGED = 1,   /* its state is damaged; it needs a snapshot */
     RAFT_REPLAYING = 2, /* its state is not usable until it has applied more of the log */
     RAFT_UNFIT = 4,     /* its host says so: raft_set_unfit() */
-    RAFT_SLOW = 8,      /* its latest sync took longer than election_ms; see raft_set_upgraded() */
+    RAFT_SLOW = 8,      /* its latest sync took longer than election_ms */
     RAFT_SHORT =
         16, /* its disk is filling up: raft_room_set_short(); alone, this is no such reason */
     RAFT_BAD_LINK = 32, /* see raft_set_degraded() */

@@ -152,7 +152,7 @@ static bool send_batch(struct raft *r, struct raft_peer *p)
         if (r->host.entry_at(r->host.context, index, &entry) != 0)
             break;
         INVARIANT(entry.index == index && entry.data.len <= r->options.entry_bytes);
-        /* Before PROTOCOL_GROUP_TIME, a follower refuses a message within which the time steps back. */
+        /* A step back in time begins a new message. */
         if (entry.time_ms < time_ms)
             break;
         time_ms = entry.time_ms;

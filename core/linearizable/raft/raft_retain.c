@@ -8,12 +8,6 @@
 #define SILENT_ELECTIONS  10  /* without an answer make a member absent */
 #define STALLED_ELECTIONS 100 /* without progress end a member's catch-up */
 
-void raft_retain_set_upgraded(struct raft *r, bool upgraded)
-{
-    CHECK_MAGIC(r, RAFT_MAGIC);
-    r->announces_retention = upgraded;
-}
-
 /* A network partition does not always close the link. */
 static bool is_silent(const struct raft *r, const struct raft_peer *p)
 {
@@ -86,8 +80,6 @@ struct raft_retention raft_retain_for_all(const struct raft *r)
 
 void raft_retain_announce(const struct raft *r, struct raft_msg_HEARTBEAT *m)
 {
-    if (!r->announces_retention)
-        return;
     struct raft_retention retention = raft_retain_for_all(r);
 
     m->retained = retention.any;

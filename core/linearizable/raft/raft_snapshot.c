@@ -10,24 +10,11 @@
  *   SNAPSHOT ...    ---------------------->                   from there or from the start, each with its checkpoint
  *                   <----------------------  SNAPSHOT_DONE    when it can take more
  *
- * A lost link, a restart and an election all end the stream, and the next stream resumes. Without
- * raft_snapshot_set_resumable() a stream begins with its first piece, and has a window only to another data centre. */
+ * A lost link, a restart and an election all end the stream, and the next stream resumes. */
 #include "core/linearizable/raft/raft_impl.h"
 
 #define FLUSH_PIECES   4 /* sent in one flush; more than the batches that the host logs meanwhile */
 #define MOST_DOUBLINGS 4 /* of the wait for an answer from another data centre */
-
-void raft_snapshot_set_upgraded(struct raft *r, bool upgraded)
-{
-    CHECK_MAGIC(r, RAFT_MAGIC);
-    r->snapshots_upgraded = upgraded;
-}
-
-void raft_snapshot_set_resumable(struct raft *r, bool resumable)
-{
-    CHECK_MAGIC(r, RAFT_MAGIC);
-    r->snapshots_resume = resumable && r->host.snapshot_stage != NULL;
-}
 
 void raft_snapshot_close(struct raft *r, struct raft_peer *p)
 {
@@ -69,8 +56,8 @@ static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
     const struct node_id *node = &p->member.node;
     /* The snapshot may replace its data centre's only copy, so it must be usable without this leader's log. A released
      * member might never replay that log, and would have no usable rows meanwhile. */
-    bool exact = ((p->remote && p->member.learner) || p->lag.released) && r->snapshots_upgraded &&
-                 r->host.snapshot_point != NULL;
+    bool exact =
+        ((p->remote && p->member.learner) || p->lag.released) && r->host.snapshot_point != NULL;
     bool resumed = can_resume(r, p, staged);
     uint64_t least = !resumed ? least_new_start(r, p)
                      : exact  ? staged->complete
@@ -89,7 +76,7 @@ static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
         r->host.snapshot_enlarge(r->host.context, node, exact);
     resumed = resumed && r->host.snapshot_seek(r->host.context, node, staged->cursor) == 0;
     p->stream = (struct raft_stream){
-        .id = nonce != 0 ? p->stream.probed_id : ++r->leader.streams,
+        .id = p->stream.probed_id,
         .nonce = nonce,
         .resumed = resumed,
         .exact = exact,
@@ -116,10 +103,6 @@ static void begin_stream(struct raft *r, struct raft_peer *p)
     struct raft_stream *s = &p->stream;
 
     ASSERT(s->id == 0 && s->next == 0);
-    if (!r->snapshots_resume) {
-        open_stream(r, p, 0, &(struct raft_checkpoint){0});
-        return;
-    }
     if (s->probed_id == 0) {
         s->probed_id = ++r->leader.streams;
         s->probed_index = r->applied;
@@ -165,9 +148,9 @@ static void go_back(struct raft_stream *s)
 }
 
 /* No piece so far holds the effect of a later entry. Those of an earlier leader can be ahead of this one's state. */
-static uint64_t newest_shown(const struct raft *r, const struct raft_stream *s)
+static uint64_t newest_shown(const struct raft *r)
 {
-    return max_u64(s->nonce != 0 ? r->commit : r->applied, r->complete);
+    return max_u64(r->commit, r->complete);
 }
 
 /* The bytes of the snapshot before this piece, including those of earlier streams. */
@@ -187,7 +170,7 @@ static struct slice encode_checkpoint(const struct raft *r, const struct raft_pe
         .era = r->vote.era,
         .voter = p->member.voter,
         .start = s->start,
-        .complete = newest_shown(r, s),
+        .complete = newest_shown(r),
         .bytes = bytes_before(p, s->next + 1),
         .restarts = p->copy.restarts,
         .cursor = r->host.snapshot_cursor(r->host.context, &p->member.node, s->next)};
@@ -217,10 +200,9 @@ static bool send_piece(struct raft *r, struct raft_peer *p)
     m.index_term = point.term;
     m.time_ms = point.time_ms;
     s->ends[s->next % RAFT_SNAPSHOT_WINDOW] = bytes_before(p, s->next) + m.data.len;
-    if (s->nonce != 0)
-        m.checkpoint = encode_checkpoint(r, p, checkpoint);
+    m.checkpoint = encode_checkpoint(r, p, checkpoint);
     if (last) {
-        m.end_index = s->exact ? point.index : newest_shown(r, s);
+        m.end_index = s->exact ? point.index : newest_shown(r);
         m.config = slice_of(config, raft_config_encode(&r->committed_config, config));
     }
     raft_send(r, &p->member, &(struct raft_msg){RAFT_MSG_SNAPSHOT, .u.SNAPSHOT = m});
@@ -247,14 +229,10 @@ uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p)
         raft_snapshot_close(r, p);
     if (s->id == 0 && r->now_ms >= s->due_ms)
         begin_stream(r, p);
-    if (s->next > s->acked && r->now_ms >= s->due_ms) {
-        /* The receiver may only be busy, so a probe asks whether pieces are lost. */
-        if (s->nonce != 0)
-            send_probe(r, p, s->id);
-        else
-            go_back(s);
-    }
-    for (unsigned left = s->nonce != 0 ? FLUSH_PIECES : 1; may_send(s) && send_piece(r, p);)
+    /* The receiver may only be busy, so a probe asks whether pieces are lost. */
+    if (s->next > s->acked && r->now_ms >= s->due_ms)
+        send_probe(r, p, s->id);
+    for (unsigned left = FLUSH_PIECES; may_send(s) && send_piece(r, p);)
         if (--left == 0 && may_send(s))
             return r->now_ms + 1;
     p->lag.is_starved = may_send(s) && s->next == s->acked;
@@ -266,10 +244,8 @@ uint64_t raft_snapshot_flush(struct raft *r, struct raft_peer *p)
 /* Slower answers mean that pieces queue before the link, where they delay pings and requests. */
 static void resize_window(const struct raft *r, struct raft_stream *s)
 {
-    uint64_t noise_ms = s->nonce != 0 ? r->options.retry_ms : 0;
-
     s->quickest_ms = min_u64(s->quickest_ms, s->ack.last_ms);
-    s->window = s->ack.last_ms <= 2 * s->quickest_ms + noise_ms
+    s->window = s->ack.last_ms <= 2 * s->quickest_ms + r->options.retry_ms
                     ? (uint32_t)min_u64(2 * (uint64_t)s->window, RAFT_SNAPSHOT_WINDOW)
                     : (s->window + 1) / 2;
 }
@@ -288,10 +264,8 @@ static void acknowledge(struct raft *r, struct raft_peer *p, uint64_t piece)
     s->repeats = 0;
     restart_timer(r, p);
     raft_timing_stop(r, &s->ack, piece);
-    if (r->host.snapshot_release == NULL)
-        return;
     r->host.snapshot_release(r->host.context, &p->member.node, piece);
-    if (measured && (s->nonce != 0 || (p->remote && r->snapshots_upgraded)))
+    if (measured)
         resize_window(r, s);
 }
 
@@ -314,20 +288,13 @@ int raft_snapshot_on_done(struct raft *r, struct raft_peer *p,
         p->retry_due_ms = 0;
     } else if (m->next_piece > s->fresh - s->ended) {
         return -ERR_FORMAT;
-    } else if (s->nonce != 0) {
+    } else {
         if (m->next_piece > s->acked)
             acknowledge(r, p, m->next_piece);
         /* Each piece behind a gap reports it. The repeated piece travels alone, and only a probe tells of its loss.
          * A receiver that has restarted can miss acknowledged pieces. The nonce of the repeated piece then ends the stream. */
         if (m->missing && (s->probed || (m->next_piece == s->acked && s->repeats == 0)))
             go_back(s);
-    } else if (m->next_piece > s->acked) {
-        acknowledge(r, p, m->next_piece);
-    } else if (m->next_piece == s->acked && s->next > s->acked + 1) {
-        go_back(s); /* a later piece has met a gap */
-    } else if (m->next_piece < s->acked && p->remote && s->repeats > 1) {
-        /* The peer has restarted, and has begun again with a delayed copy of the first piece. */
-        raft_snapshot_close(r, p);
     }
     return 0;
 }

@@ -1,4 +1,7 @@
-/* The receiver's side of a snapshot. raft_snapshot.c describes the protocol. */
+/* The receiver's side of a snapshot. raft_snapshot.c describes the protocol.
+ *
+ * A leader of protocol 9 sends pieces without an offer while it does not know a member's version. They have no nonce, no
+ * checkpoint and no window. */
 #include "core/linearizable/raft/raft_impl.h"
 
 static bool is_useful(const struct raft *r, uint64_t start_index)
@@ -21,8 +24,7 @@ static struct slice load_checkpoint(struct raft *r)
 
 void raft_stage_open(struct raft *r)
 {
-    if (r->host.snapshot_stage != NULL)
-        load_checkpoint(r);
+    load_checkpoint(r);
 }
 
 bool raft_stage_is_needed(const struct raft *r)
@@ -40,13 +42,12 @@ static void begin_stream(struct raft_follower *f, uint64_t stream, uint64_t nonc
     f->piece_missing = f->piece_answer_due = false;
 }
 
-/* A resumable stream's answer waits until the host can take more, which is its flow control. */
+/* The answer waits until the host can take more, which is its flow control. */
 void raft_stage_flush(struct raft *r)
 {
     struct raft_follower *f = &r->follower;
 
-    if (!f->piece_answer_due ||
-        (f->receiving && f->nonce != 0 && !r->host.snapshot_ready(r->host.context)))
+    if (!f->piece_answer_due || (f->receiving && !r->host.snapshot_ready(r->host.context)))
         return;
     raft_send(r, &f->leader,
               &(struct raft_msg){RAFT_MSG_SNAPSHOT_DONE, .u.SNAPSHOT_DONE = {
@@ -63,8 +64,6 @@ int raft_stage_on_probe(struct raft *r, const struct raft_msg_SNAPSHOT_PROBE *m)
     struct raft_follower *f = &r->follower;
 
     ASSERT(m->term == r->vote.term && m->from == f->leader.voter);
-    if (r->host.snapshot_stage == NULL)
-        return -ERR_FORMAT;
     /* If a power cut could undo this term, an earlier leader might continue rows that are ahead of its own. */
     if (m->stream < f->stream || !raft_log_vote_synced(r))
         return 0;
@@ -101,23 +100,11 @@ static void install(struct raft *r, const struct raft_msg_SNAPSHOT *m)
     f->answer_due = true;
 }
 
-/* Otherwise a gap means that this replica has restarted and lost the staged pieces. The first piece travels alone. */
-static bool has_window(const struct raft *r)
-{
-    return r->follower.nonce != 0 ||
-           (r->snapshots_upgraded && r->follower.next_piece > 0 &&
-            raft_datacenter(r, &r->follower.leader.node) != raft_datacenter(r, &r->options.node));
-}
-
 static int stage_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m)
 {
     struct raft_follower *f = &r->follower;
 
     ASSERT(f->receiving);
-    if (f->nonce == 0) {
-        r->staged_index = 0;
-        return r->host.snapshot_write(r->host.context, m->piece, m->data);
-    }
     int err = r->host.snapshot_stage(r->host.context, m->piece, m->data, m->resumed, m->checkpoint);
 
     load_checkpoint(r);
@@ -142,7 +129,7 @@ int raft_stage_on_piece(struct raft *r, const struct raft_msg_SNAPSHOT *m)
     bool gap = m->piece > f->next_piece && !RAFT_BUG(SNAPSHOT_WITH_GAP);
 
     /* Another nonce answers an offer from before a restart, which may have lost some of the offered rows. */
-    if (!is_useful(r, m->index) || m->nonce != f->nonce || (gap && !has_window(r)))
+    if (!is_useful(r, m->index) || m->nonce != f->nonce || (gap && f->nonce == 0))
         f->receiving = false;
     if (f->receiving && !gap && m->piece >= f->next_piece) {
         int err = stage_piece(r, m);

@@ -32,7 +32,7 @@ enum shard_order {
 
 /* Split a database into 2^bits shards, or cancel its split if it has that many. The leader of shard 0 does the work, and
  * goes on without this worker. The outcome is that of a write, and comes when the split has ended. Its reply is OK or an
- * error. Repeating it also restores the settings of shards that a forced recovery has emptied. It needs PROTOCOL_SHARDS.
+ * error. Repeating it also restores the settings of shards that a forced recovery has emptied.
  * -ERR_NOMEM. */
 int group_set_shard(struct group_set *s, uint32_t database, uint8_t bits, enum shard_order order,
                     uint64_t token);

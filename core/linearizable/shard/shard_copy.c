@@ -77,12 +77,12 @@ bool shard_copy_is_complete(const struct shard_split *split, uint64_t lock)
 
 /* Flow control. */
 
-/* Of one pair. Within a data centre, more pages would only delay the clients. An older source ignores the credit. */
+/* Of one pair. Within a data centre, more pages would only delay the clients. */
 static uint32_t window_slices(const struct shard_split *split)
 {
     const struct group_set *s = split->all->set;
 
-    if (s->protocol < PROTOCOL_SHARD_RECOVERY || !group_is_distant(s->view, split->database))
+    if (!group_is_distant(s->view, split->database))
         return 1;
     return WINDOW_SLICES / (uint32_t)group_min(shard_split_pairs(split), FIRST_PASSES);
 }
@@ -148,13 +148,12 @@ static void send_pages(struct shard_split *split, struct shard_pair *pair)
 {
     for (; pair->sent < pair->read && pair->ignored == 0; pair->sent++) {
         const struct page *page = page_at(pair, pair->sent);
-        struct shard_step step = {.op = SHARD_INGEST, .number = page->step};
+        const struct shard_step step = {.op = SHARD_INGEST,
+                                        .flags = split->goal.ordered ? SHARD_ORDERED : 0,
+                                        .number = page->step,
+                                        .rows = page->complete,
+                                        .era = pair->source_era};
 
-        if (split->all->set->protocol >= PROTOCOL_SHARD_RECOVERY) {
-            step.flags = split->goal.ordered ? SHARD_ORDERED : 0;
-            step.rows = page->complete;
-            step.era = pair->source_era;
-        }
         if (!submit(split, pair, old_shard_of(split, pair) + shard_split_pairs(split), step,
                     group_bytes(&page->records)))
             return;

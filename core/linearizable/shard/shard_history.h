@@ -1,6 +1,6 @@
 /* A shard's history: the latest transactions across shards that it has installed. After a forced recovery the histories show
  * which transactions have committed, and which are *torn*: installed in some of their shards, and lost in others. Shard 0 keeps
- * the report of those. These are formats on disk and on the wire, from PROTOCOL_SHARD_RECOVERY on. Pure.
+ * the report of those. These are formats on disk and on the wire. Pure.
  *
  *   row       key                         value
  *   entry     0x09 0x06 age_ms(8) id(16)  a string with shard(1) era(1) for each written shard, the number of written keys,

@@ -26,7 +26,7 @@ static enum shard_op next_question(const struct group_replica *r)
 {
     const struct shard_inquiry *q = &r->lead->shard->inquiry;
 
-    if (!shard_router_recovers(r->set))
+    if (GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN))
         return SHARD_NONE;
     if (!is_in_map(r))
         return q->awaits_source ? SHARD_PING : SHARD_NONE;
@@ -56,7 +56,7 @@ bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn)
     struct shard_inquiry *q = &b->lead->shard->inquiry;
     /* If the trim did not wait for every voter and standby, a new shard's survivor could lack keys that this shard
      * has deleted. */
-    bool waits = txn->state.splitting & DATA_SPLIT_TRIMS && shard_router_recovers(b->set) &&
+    bool waits = txn->state.splitting & DATA_SPLIT_TRIMS && !GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN) &&
                  !GROUP_BUG(SPLIT_TRIMS_EARLY);
     uint8_t bits = waits ? (uint8_t)txn->state.shard_bits : 0;
 
@@ -108,7 +108,7 @@ static bool may_request(const struct group_replica *r)
         if (o->state == OWNER_PREPARED)
             return false;
     return l->shard->inquiry.op == SHARD_NONE && r->set->now_ms >= l->shard->inquiry.due_ms &&
-           l->era_checked && !r->set->stopping && r->set->protocol >= PROTOCOL_SHARD_RECOVERY;
+           l->era_checked && !r->set->stopping;
 }
 
 uint64_t shard_inquiry_turn(struct shard_router *all)

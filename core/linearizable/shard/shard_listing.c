@@ -3,7 +3,6 @@
  * a runner: a repeated run would find nothing of the earlier one. */
 #include "core/linearizable/data/data_scan.h"
 #include "core/linearizable/shard/shard_txn.h"
-#include "core/protocol.h"
 
 #define LEAST_PAGE_BYTES 4096
 #define FIRST_PREFETCH   16
@@ -87,8 +86,7 @@ bool shard_listing_start(struct data_txn *txn, struct hash128 from,
     struct data_row_key key;
 
     /* After FLUSHDB, the view has all keys. A shard's list lacks the expired ones, which an import needs. */
-    if (txn->state.epoch != 0 || txn->imports || s->protocol < PROTOCOL_BOUNDED_READS ||
-        s->host.suspend == NULL)
+    if (txn->state.epoch != 0 || txn->imports || s->host.suspend == NULL)
         return false;
     if (t->runner == GROUP_RUNNERS) {
         t->miss = SHARD_TOO_LONG;

@@ -8,6 +8,11 @@
 /* The node of a row in the view. */
 #define NODE_BYTES (sizeof(struct shard_row) + 64)
 
+/* What a transaction itself counts. It is a constant, so that a changed field does not change the simulator's seeds. */
+#define TXN_BYTES 2608
+
+_Static_assert(sizeof(struct shard_txn) <= TXN_BYTES, "the budget covers a transaction");
+
 /* A written byte is in the view, the effects, the change records, an intent and a session. */
 #define WRITE_COPIES 6
 
@@ -43,7 +48,7 @@ size_t shard_memory_of_answer(const struct shard_txn *t,
 static size_t measure(const struct shard_txn *t)
 {
     const struct group_set_host *host = &t->all->set->host;
-    size_t bytes = sizeof *t + t->request.capacity + t->key_bytes + t->rows.bytes +
+    size_t bytes = TXN_BYTES + t->request.capacity + t->key_bytes + t->rows.bytes +
                    t->scratch.capacity + t->messages.capacity + t->listing.filter.capacity +
                    t->listing.names.capacity;
     size_t results = resp_len(&t->reply) + buf_len(&t->effects) + buf_len(&t->records);

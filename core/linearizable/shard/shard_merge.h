@@ -1,6 +1,6 @@
 /* A shard's leader in the repair of a split that a forced recovery has undone in some shards. Those are *behind*: they have
  * fewer bits than the map. Keys go one by one to the shard that the map names, from every shard that still has them. These
- * are formats on disk and on the wire, from PROTOCOL_SHARD_RECOVERY on.
+ * are formats on disk and on the wire.
  *
  *   row     key         value
  *   merge   0x09 0x05   the varints of struct shard_merge; a missing row is all zero

@@ -2,7 +2,6 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/shard/shard_ledger.h"
 #include "core/linearizable/shard/shard_locks.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -164,8 +163,7 @@ static void send_usage(struct group_replica *r, struct group_msg_USAGE usage)
 
         if (node_id_equal(&first->wanted[i], &q->ledger))
             m.u.USAGE.flags |= SHARD_USAGE_FOLLOWS;
-        if (member != RING_NO_OWNER && group_link_present(s, member) &&
-            group_link_speaks(s, member, PROTOCOL_SHARED_MAXMEMORY))
+        if (member != RING_NO_OWNER && group_link_present(s, member))
             group_link_send(s, group_link_owner(s, member, first->group), r->group, &m);
     }
 }
@@ -232,7 +230,7 @@ static void stop(struct group_replica *r)
     wake_sessions(l);
     free(l->shard->quota);
     l->shard->quota = NULL;
-    l->data.quota = (struct data_quota){.shared = l->data.quota.shared};
+    l->data.quota = (struct data_quota){0};
 }
 
 /* After FLUSHDB, a split or new settings, all that the ledger has said is void. */
@@ -242,7 +240,7 @@ static void start_over(struct group_lead *l)
 
     if (q->phase != QUOTA_STEADY)
         enter(l, QUOTA_STEADY);
-    l->data.quota = (struct data_quota){.shared = true, .has_ledger = true};
+    l->data.quota = (struct data_quota){.has_ledger = true};
     q->valid_serial = l->shard->usage_serial + 1;
     q->grown_limit = q->install_limit = 0;
     q->evict_number++; /* so the ledgers wait for no EVICT that is on its way */
@@ -261,7 +259,7 @@ static bool follow_state(struct group_batch *b)
 
     if (b->shared.phase == DATA_STATE_UNKNOWN)
         return l->shard->quota != NULL;
-    if (state->config.maxmemory == 0 || state->shard_bits == 0 || !l->data.quota.shared) {
+    if (state->config.maxmemory == 0 || state->shard_bits == 0) {
         if (l->shard->quota != NULL)
             stop(b->replica);
         return false;

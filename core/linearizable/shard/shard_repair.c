@@ -403,8 +403,7 @@ void shard_repair_start(struct group_replica *leader)
 
     ASSERT(leader->lead != NULL && group_shard(leader->group) == 0);
     if (all == NULL || all->repairs[leader->database] != NULL ||
-        s->open_bits[leader->database] == 0 || s->protocol < PROTOCOL_SHARD_RECOVERY ||
-        (r = calloc(1, sizeof *r)) == NULL)
+        s->open_bits[leader->database] == 0 || (r = calloc(1, sizeof *r)) == NULL)
         return;
     r->all = all;
     r->database = leader->database;

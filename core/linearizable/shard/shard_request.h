@@ -44,7 +44,7 @@ enum shard_op {
     SHARD_STATUS,
     SHARD_PAGE,   /* `number` counts from 0, which begins the run */
     SHARD_INGEST, /* likewise, but a later one without records does not count */
-    /* Forced recoveries, from PROTOCOL_SHARD_RECOVERY on. The first two have no payloads (shard_inquiry.c). */
+    /* Forced recoveries. The first two have no payloads (shard_inquiry.c). */
     SHARD_REPLICATED, /* do all replicas have `bits`? */
     SHARD_REPAIR,     /* the shard `number` has this `era` and these `bits` */
     SHARD_FREEZE,     /* shard_merge.h, as are the next two */
@@ -76,7 +76,7 @@ enum shard_step_flags {
     SHARD_CUTS = 128,       /* RELEASE: end the backup `number` here */
     SHARD_NEEDS_KEYS = 256, /* AWAIT: as in struct data_wait */
     SHARD_NO_TOUCH = 512,   /* LOCK: as in struct data_txn */
-    /* LOCK: inline values are sent as empty ones. FETCH: list the keys. It needs PROTOCOL_BOUNDED_READS. */
+    /* LOCK: inline values are sent as empty ones. FETCH: list the keys. */
     SHARD_NO_VALUES = 1024,
     SHARD_ORDERED = 2048, /* INGEST: as in the goal */
     /* PING, LOCK, FETCH, RELEASE: the answer may pass uncommitted writes (group_early.h), so a grant's revision may be lost. */

@@ -312,7 +312,7 @@ static int send_unsharded(struct group_set *s, struct group_id group,
 
     if (may_be_adopted(s, pipeline))
         return -ERR_BUSY;
-    f->has_labels |= s->protocol >= PROTOCOL_COLD_DEFERRAL;
+    f->has_labels = true;
     /* A blocking command would not be taken back with its predecessor. */
     if (flags & GROUP_BLOCKS && pipeline->group.number == group.number &&
         !group_forwarder_is_answered(f, pipeline->last) &&
@@ -320,7 +320,7 @@ static int send_unsharded(struct group_set *s, struct group_id group,
         return -ERR_AGAIN;
     int rc = group_set_submit(s, group, pipeline, token, flags, request);
 
-    if (rc == 0 && f->has_labels && !(flags & GROUP_BLOCKS))
+    if (rc == 0 && !(flags & GROUP_BLOCKS))
         group_forwarder_pending(f, f->end - 1)->client = GROUP_UNNAMED_CLIENT;
     return rc;
 }

@@ -6,7 +6,6 @@
 #include "core/linearizable/shard/shard_budget.h"
 #include "core/linearizable/shard/shard_impl.h"
 #include "core/linearizable/shard/shard_rows.h"
-#include "core/protocol.h"
 
 #define CROSS_SHARD_SCRIPTS 256
 
@@ -67,13 +66,6 @@ struct shard_router {
 
 /* NULL without memory. */
 struct shard_router *shard_router_of(struct group_set *s);
-
-/* Do the rules of PROTOCOL_SHARD_RECOVERY apply? The older ones can delete keys, so an unknown version counts as new. */
-static inline bool shard_router_recovers(const struct group_set *s)
-{
-    return (s->protocol == 0 || s->protocol >= PROTOCOL_SHARD_RECOVERY) &&
-           !GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN);
-}
 
 /* The token of a request of a control session. */
 #define SHARD_NO_TOKEN      0

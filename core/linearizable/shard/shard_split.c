@@ -125,7 +125,7 @@ static enum group_split_phase next_phase(struct shard_split *split)
     if (split->failure != DATA_SPLIT_SUCCEEDED)
         return GROUP_SPLIT_FAILING;
     /* Shard 0 has lost this doubling in a forced recovery, and has now heard of it. */
-    if (shard_router_recovers(split->all->set) &&
+    if (!GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN) &&
         split->all->set->open_bits[split->database] >= split->bits)
         return GROUP_SPLIT_PLANNING;
     if (split->phase == GROUP_SPLIT_BOOTSTRAPPING && split->bootstrap.unready == 0)

@@ -51,8 +51,7 @@ static uint64_t first_attempt_of(uint64_t era)
     return group_min(era, SHARD_ATTEMPTS_MOST / 2) + 7 * group_min(era - 1, 3);
 }
 
-/* A forced recovery can leave shards behind the others. The split waits for their repair. Before PROTOCOL_SHARD_RECOVERY
- * there is none, and the doublings begin with those shards. */
+/* A forced recovery can leave shards behind the others. The split waits for their repair. */
 void shard_split_run_plan(struct shard_txn *t, struct data_txn *txn)
 {
     struct shard_split *split = t->arg;
@@ -65,7 +64,7 @@ void shard_split_run_plan(struct shard_txn *t, struct data_txn *txn)
         return;
     SHARD_FOR_PARTICIPANTS (participant, t)
         least_bits = group_min(least_bits, participant->grant.shard_bits);
-    split->awaits_repair = least_bits < t->bits && shard_router_recovers(split->all->set);
+    split->awaits_repair = least_bits < t->bits && !GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN);
     split->next = GROUP_SPLIT_PLANNING;
     if (t->reference->grant.shard_bits > t->bits || split->awaits_repair)
         return;
@@ -189,7 +188,7 @@ static bool is_as_planned(struct shard_split *split, const struct shard_txn *t)
         }
         /* A forced recovery has undone an earlier switch, or a part of this one. A shard that is behind would trim
          * keys that no other shard has. */
-        if (shard_router_recovers(split->all->set) &&
+        if (!GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN) &&
             participant->grant.shard_bits !=
                 (participant->shard < shard_split_pairs(split) ? split->bits - 1u : 0))
             return false;

@@ -17,8 +17,7 @@ void shard_stage_note_value(const struct shard_txn *t, struct shard_participant 
                             size_t bytes, size_t rows)
 {
     if (bytes + rows * DATA_ACCESS_WORK >= 2 * step_work(t) && !(t->lock_flags & SHARD_ALL) &&
-        participant->new_generations <= SHARD_STAGED_MOST &&
-        t->all->set->protocol >= PROTOCOL_STAGING)
+        participant->new_generations <= SHARD_STAGED_MOST)
         participant->staging.generations = participant->new_generations;
 }
 

@@ -1,5 +1,5 @@
 /* A large new value reaches its shard in slices, before its transaction prepares. In one step it would stop the shard's other
- * requests until all its rows are written. This needs PROTOCOL_STAGING.
+ * requests until all its rows are written.
  *
  * The first STAGE reserves generations, and notes them in a row. Each STAGE writes elements under those. No head names them yet,
  * so nobody reads them. Installing the intent adds the heads, and deletes the row. If the transaction aborts instead, the leader

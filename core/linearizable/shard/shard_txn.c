@@ -2,7 +2,6 @@
 #include "core/linearizable/shard/shard_txn.h"
 
 #include "core/linearizable/shard/shard_stage.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -332,12 +331,11 @@ int shard_txn_start_request(struct shard_txn *t, uint64_t token, uint32_t flags,
                     (flags & GROUP_SCRIPT ? SHARD_SCRIPTS : 0) |
                     (group_is_tracked(flags) ? SHARD_TRACKS : 0) |
                     (reach.watches ? SHARD_WATCHES : 0) | (reach.no_touch ? SHARD_NO_TOUCH : 0);
-    if (!reach.values && t->all->set->protocol >= PROTOCOL_BOUNDED_READS)
+    if (!reach.values)
         t->lock_flags |= SHARD_NO_VALUES;
     /* A watch keeps a shard's revision, which must be committed. */
     if ((flags & (GROUP_WRITE | GROUP_SCRIPT)) != GROUP_WRITE &&
-        (!reach.watches || GROUP_BUG(SHARD_WATCH_PASSES_WRITES)) &&
-        t->all->set->protocol >= PROTOCOL_READS_PASS_WRITES)
+        (!reach.watches || GROUP_BUG(SHARD_WATCH_PASSES_WRITES)))
         t->lock_flags |= SHARD_EARLY;
     if (reach.all)
         shard_step_want_all(t);

@@ -8,7 +8,6 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/shard/shard_txn.h"
-#include "core/protocol.h"
 
 /* Until all shards are locked, the counts only have to be high enough. */
 #define SOME_EXPIRING ((uint64_t)1 << 49)
@@ -536,16 +535,7 @@ void shard_view_begin(struct shard_txn *t)
     t->reply.failed = false;
     t->settings = s->options.settings != NULL ? *s->options.settings : DATA_SETTINGS_DEFAULT;
     t->settings.change_retention = 1; /* each shard decides whether it keeps the records */
-    t->leader = (struct data_leader){.upgraded = true,
-                                     .stores_attempts = true,
-                                     .counts = true,
-                                     .allows_imports = s->protocol >= PROTOCOL_IMPORT,
-                                     .lists_streams = true,
-                                     .defers_trims = s->protocol >= PROTOCOL_TRIMMED_LISTS,
-                                     .old_hashes = s->protocol < PROTOCOL_FIELD_EXPIRY,
-                                     .stores_extents = s->protocol >= PROTOCOL_EXTENTS,
-                                     .quota.shared = s->protocol >= PROTOCOL_SHARED_MAXMEMORY,
-                                     .changes = &t->records};
+    t->leader = (struct data_leader){.changes = &t->records};
     t->keyspace = (struct data_keyspace){
         t,
         t->database,

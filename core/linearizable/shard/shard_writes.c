@@ -361,7 +361,7 @@ static void add_history(struct data_txn *txn)
 
     SHARD_FOR_PARTICIPANTS (participant, t)
         written += buf_len(&participant->intent) > 0;
-    if (written < 2 || t->all->set->protocol < PROTOCOL_SHARD_RECOVERY)
+    if (written < 2)
         return;
     uint8_t *end = varint_store(head, t->run == NULL ? 2 * written : 0);
 

@@ -235,10 +235,8 @@ static void deliver_history(struct xread *x, struct stream_group *group, struct 
     resp_init(&entries);
     entries.protocol = x->served.protocol;
     /* As in Redis, the history does not make a consumer active. */
-    if (stream_consumer_note_attempt(group, name))
-        stream_consumer_find(group, name, &consumer);
-    else
-        stream_consumer_open(group, name, &consumer);
+    stream_consumer_note_attempt(group, name);
+    stream_consumer_find(group, name, &consumer);
     struct stream_pending_loop loop = {
         .group = group, .consumer = &consumer, .at = &pending.id, .count = x->most};
 

@@ -320,13 +320,6 @@ void stream_consumer_create(struct stream_group *group, struct slice name,
     group->changed = true;
 }
 
-static bool stores_attempts(const struct stream_group *group)
-{
-    const struct data_leader *leader = txn_of(group)->keyspace->leader;
-
-    return leader != NULL && leader->stores_attempts;
-}
-
 uint64_t stream_consumer_active_ms(struct stream_group *group,
                                    const struct stream_consumer *consumer)
 {
@@ -347,7 +340,7 @@ void stream_consumer_set_active(struct stream_group *group, const struct stream_
     struct slice row = hashed_key(&key, group, STREAM_ROW_INACTIVE, consumer->hash), value;
     uint8_t bytes[VARINT_MAX];
 
-    if (active_ms != consumer->seen_ms && stores_attempts(group)) {
+    if (active_ms != consumer->seen_ms) {
         value = stream_row_store(bytes, &active_ms, 1);
         data_txn_put(txn_of(group), row, &value, 1);
     } else if (data_txn_read(txn_of(group), row, &value)) {
@@ -374,22 +367,18 @@ void stream_consumer_open(struct stream_group *group, struct slice name,
     stream_consumer_set_active(group, consumer, consumer->seen_ms);
 }
 
-bool stream_consumer_note_attempt(struct stream_group *group, struct slice name)
+void stream_consumer_note_attempt(struct stream_group *group, struct slice name)
 {
     struct stream_consumer consumer;
-
-    if (!stores_attempts(group))
-        return false;
     bool existed = find_or_create(group, name, &consumer);
 
     if (existed && stream_idle_ms(group, consumer.seen_ms) < STREAM_SEEN_STEP_MS)
-        return true;
+        return;
     uint64_t active_ms = existed ? stream_consumer_active_ms(group, &consumer) : 0;
 
     consumer.seen_ms = txn_of(group)->state.time_ms;
     stream_consumer_set_active(group, &consumer, active_ms);
     stream_consumer_save(group, &consumer);
-    return true;
 }
 
 void stream_consumer_save(struct stream_group *group, const struct stream_consumer *consumer)

@@ -86,9 +86,9 @@ void stream_consumer_open(struct stream_group *group, struct slice name,
 
 /* After an attempt that has got no entry: find or create the consumer, mark it as seen now, and save it. The caller
  * must save the group. A consumer that was seen within STREAM_SEEN_STEP_MS stays as it is, so that fast polls
- * do not fill the log. Before PROTOCOL_ATTEMPTS this does nothing, and returns false. */
+ * do not fill the log. */
 #define STREAM_SEEN_STEP_MS 100
-bool stream_consumer_note_attempt(struct stream_group *group, struct slice name);
+void stream_consumer_note_attempt(struct stream_group *group, struct slice name);
 
 /* When the consumer last got an entry, or 0 for never. Set it after seen_ms. */
 uint64_t stream_consumer_active_ms(struct stream_group *group,

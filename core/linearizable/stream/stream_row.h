@@ -23,7 +23,7 @@
  * only short rows. Names are hashed as the members of a collection are, and every lookup compares them.
  *
  * A consumer has an inactive row while its last attempt to read or claim has got nothing. Otherwise it was active when
- * it was last seen. That row needs PROTOCOL_ATTEMPTS. */
+ * it was last seen. */
 #ifndef CLOCKWISE_CORE_STREAM_STREAM_ROW_H
 #define CLOCKWISE_CORE_STREAM_STREAM_ROW_H
 

@@ -13,13 +13,6 @@
 /* Opening a stream costs about as much as deleting this many entries. */
 #define OPEN_COST 4
 
-static bool is_enabled(const struct data_txn *txn)
-{
-    const struct data_leader *leader = txn->keyspace->leader;
-
-    return leader != NULL && leader->lists_streams;
-}
-
 /* Returns true if garbage is left. The key may have been deleted or replaced since it was listed. */
 static bool reclaim_key(struct data_txn *txn, struct hash128 id, uint64_t *most)
 {
@@ -55,7 +48,7 @@ bool data_stream_reclaim_step(struct data_txn *txn, uint32_t most)
     struct hash128 id = {0};
     struct data_row row;
 
-    if (!is_enabled(txn) || txn->state.generation == 0)
+    if (txn->state.generation == 0)
         return false;
     data_txn_start_command(txn);
     for (uint64_t left = most;; left -= left < OPEN_COST ? left : OPEN_COST) {
@@ -91,7 +84,7 @@ bool data_stream_search_step(struct data_txn *txn, uint32_t most)
     size_t count = 0, bytes = 0;
 
     ASSERT(most <= LIMIT_DATA_STEP);
-    if (!is_enabled(txn) || txn->state.keys == 0)
+    if (txn->state.keys == 0)
         return false;
     from = table;
     if (data_txn_get(txn, search_key, &value)) {

@@ -179,10 +179,6 @@ static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id,
         refuse(txn, "ERR the backup has a key of another shard");
         return false;
     }
-    if (head.first_field_ms != 0 && hash_expiry_refusal(txn) != NULL) {
-        refuse(txn, hash_expiry_refusal(txn));
-        return false;
-    }
     head.revision = r->revision;
     data_head_forget_bytes(&head);
     parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
@@ -324,8 +320,7 @@ static bool check_string(struct data_txn *txn, const struct data_key *key, uint6
 
     if (key->head.size > data_txn_string_limit(txn))
         data_script_fail(txn, -ERR_LIMIT,
-                         "ERR the backup has a string above 8 MiB, which needs protocol 6 on every "
-                         "member: finish the upgrade");
+                         "ERR the backup has a string that exceeds the maximum allowed size");
     do
         data_bytes_read(txn, key, *rank * DATA_CHUNK, sizeof chunk, chunk);
     while (++*rank * DATA_CHUNK < key->head.size && !step_is_over(txn));

@@ -20,7 +20,7 @@
  * A key in a backup is the row key of data_row.h from the table byte on, or DATA_RESTORE_SCRIPT and a script's
  * name. Expiry rows and counts are derived from the heads.
  *
- * From PROTOCOL_RESTORE_STATE on, the delete of a head may end in two more bytes: the shard bits and the shard of its file. It
+ * The delete of a head may end in two more bytes: the shard bits and the shard of its file. It
  * then deletes only a key of that shard. After a split, a shard also logs deletes of the keys that have moved away.
  *
  * The database's settings (data_config.h) are a put of DATA_RESTORE_CONFIG, followed by its delete. That key is an

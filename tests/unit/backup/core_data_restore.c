@@ -238,7 +238,7 @@ static void the_check_alone_counts_the_keys_and_opens_nothing(void **state)
 
 static void a_shard_refuses_the_keys_of_others_and_stays_a_shard(void **state)
 {
-    static struct data_leader leader = {.upgraded = true, .counts = true};
+    static struct data_leader leader = {0};
     static struct buf changes;
     struct slice rest = all_records();
     struct data_effect record;

@@ -95,7 +95,7 @@ static int table_del(void *context, struct slice key)
 
 static void use_table(void)
 {
-    static struct data_leader leader = {.upgraded = true, .counts = true, .clock = 1};
+    static struct data_leader leader = {.clock = 1};
     static const struct data_settings settings = {.stream_block_entries = 100};
 
     slots = mmap(NULL, MAPPED, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);

@@ -15,7 +15,7 @@ static int set_up_leader(void **state)
     set_up(state);
     settings = DATA_SETTINGS_DEFAULT;
     settings.change_retention = 0;
-    leader = (struct data_leader){.upgraded = true, .counts = true, .clock = 1};
+    leader = (struct data_leader){.clock = 1};
     db.leader.keyspace.leader = &leader;
     db.leader.keyspace.settings = &settings;
     return 0;
@@ -91,12 +91,12 @@ static void a_row_with_the_most_bytes_fits_a_page(void **state)
 static void rows_of_the_last_release_move_once_they_are_counted_and_written(void **state)
 {
     (void)state;
-    leader.counts = false;
+    db.leader.keyspace.leader = NULL; /* writes the old formats */
     fill(0, 100);
     size_t rows = element_rows();
 
     assert_in_range(rows, 700, 800);
-    leader.counts = true;
+    db.leader.keyspace.leader = &leader;
     run("HSET h m0 w");
     for (bool more = true; more; assert_int_equal(database_end(&db), 0))
         more = data_count_step(database_begin(&db), 10);
@@ -116,10 +116,10 @@ static void nodes_of_the_last_release_gain_scores_as_they_are_written(void **sta
 
     (void)state;
     rand_seed(&rand, 1);
-    leader.counts = false;
+    db.leader.keyspace.leader = NULL; /* writes the old formats */
     for (unsigned m = 0; m < SIZE; m++)
         run("ZADD z %u m%u", scores[m] = m, m);
-    leader.counts = true;
+    db.leader.keyspace.leader = &leader;
     for (unsigned round = 0; round < 5 * SIZE; round++) {
         unsigned m = (unsigned)rand_below(&rand, SIZE), below = 0;
 
@@ -148,10 +148,10 @@ static void the_index_of_a_set_has_short_members_but_a_backup_has_not(void **sta
     size_t converted = 0;
 
     (void)state;
-    leader.counts = false;
+    db.leader.keyspace.leader = NULL; /* writes the old formats */
     for (unsigned m = 0; m < 300; m++)
         run("SADD s m%u", m);
-    leader.counts = true;
+    db.leader.keyspace.leader = &leader;
     memset(longest, 'x', sizeof longest - 1);
     memset(longer, 'x', sizeof longer - 1);
     assert_string_equal(run("SADD s m1 new %s %s", longest, longer), ":3\r\n");

@@ -254,7 +254,7 @@ static void an_append_that_splits_nothing_writes_only_its_leaf(void **state)
 
 static struct data_shared_state shared;
 static const struct data_settings without_changes;
-static struct data_leader leader = {.upgraded = true, .counts = true};
+static struct data_leader leader = {0};
 
 /* The effects of a run lack the shared rows, so the follower gets a copy of the leader's. */
 static void verify_rows(void)

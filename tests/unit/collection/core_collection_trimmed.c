@@ -9,8 +9,7 @@ static const struct data_settings settings = {.change_retention = 0};
 /* The list l of the numbers from 0 on, each of four digits. */
 static void fill(unsigned count)
 {
-    leader = (struct data_leader){
-        .upgraded = true, .counts = true, .lists_streams = true, .defers_trims = true, .clock = 1};
+    leader = (struct data_leader){.clock = 1};
     db.leader.keyspace.leader = &leader;
     db.leader.keyspace.settings = &settings;
     for (unsigned i = 0; i < count; i++)
@@ -93,14 +92,10 @@ static void a_search_finds_the_trimmed_items_of_a_restored_list(void **state)
     sweep_down_to(400);
 }
 
-static void an_old_protocol_or_a_maxmemory_deletes_at_once(void **state)
+static void a_maxmemory_deletes_at_once(void **state)
 {
     (void)state;
-    fill(1500);
-    leader.defers_trims = false;
-    expect("LTRIM l 500 -1", "+OK");
-    assert_int_equal(rows_of(COLLECTION_ITEM), 1000);
-    leader.defers_trims = true;
+    fill(1000);
     begin();
     db.txn.state.config.maxmemory = 1 << 20;
     execute("LTRIM l 400 -1");
@@ -135,7 +130,7 @@ int main(void)
         DATA_TEST(a_large_trim_accesses_leaves_and_no_items),
         DATA_TEST(trimmed_items_are_deleted_under_any_name),
         DATA_TEST(a_search_finds_the_trimmed_items_of_a_restored_list),
-        DATA_TEST(an_old_protocol_or_a_maxmemory_deletes_at_once),
+        DATA_TEST(a_maxmemory_deletes_at_once),
         DATA_TEST(the_row_has_the_documented_bytes_and_others_are_damage),
     };
 

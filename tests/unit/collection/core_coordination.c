@@ -15,8 +15,8 @@ static int set_up_leader(void **state)
 {
     set_up(state);
     settings = DATA_SETTINGS_DEFAULT;
-    leader = (struct data_leader){
-        .upgraded = true, .clock = 1, .since_ms = 5000, .now_ms = 5000, .changes = &changes};
+    leader =
+        (struct data_leader){.clock = 1, .since_ms = 5000, .now_ms = 5000, .changes = &changes};
     db.leader.keyspace.leader = &leader;
     db.leader.keyspace.settings = &settings;
     return 0;
@@ -112,8 +112,8 @@ static void a_new_leader_gives_every_lease_its_full_time(void **state)
     (void)state;
     for (unsigned i = 1; i <= 300; i++)
         run("cw.lease grant %u", 1000 + i);
-    leader = (struct data_leader){
-        .upgraded = true, .clock = 2, .since_ms = 90000, .now_ms = 90000, .changes = &changes};
+    leader =
+        (struct data_leader){.clock = 2, .since_ms = 90000, .now_ms = 90000, .changes = &changes};
     expect("cw.lease ttl 300", ":1300");
     assert_int_equal(lease_step(90000), 0);
     assert_int_equal(lease_step(90500), 502);
@@ -172,17 +172,16 @@ static void bounds_give_errors(void **state)
     expect_error("cw.lease grant 1", "ERR too many leases");
 }
 
-static void nothing_new_is_stored_before_the_upgrade(void **state)
+static void the_change_stream_begins_when_a_leader_converts_an_old_state(void **state)
 {
     (void)state;
-    leader.upgraded = false;
+    db.leader.keyspace.leader = NULL; /* writes the old formats */
     expect("set k 1", "+OK");
-    expect_error("cw.lease grant 100", "CLUSTERDOWN");
+    expect_error("cw.lease grant 100", "ERR this command needs a linearizable database");
     assert_int_equal(db.leader.rows[0].value.data[0], 1);
     assert_int_equal(buf_len(&changes), 0);
-    leader.upgraded = true;
+    db.leader.keyspace.leader = &leader;
     expect("set k 2", "+OK");
-    leader.upgraded = false; /* a leader whose ring is out of date */
     expect("del k", ":1");
     expect_error("cw.changes \1* 0", "COMPACTED");
     expect("cw.changes \1* 1", "*2\r\n:3\r\n*2\r\n*4\r\n:2\r\n$1\r\nk\r\n$3\r\nset\r\n$1\r\n2\r\n*"
@@ -390,7 +389,7 @@ int main(void)
         LEADER_TEST(a_lock_has_one_holder_and_rising_tokens),
         LEADER_TEST(bounds_give_errors),
         LEADER_TEST(the_option_shard_must_name_this_shard_and_is_no_key),
-        LEADER_TEST(nothing_new_is_stored_before_the_upgrade),
+        LEADER_TEST(the_change_stream_begins_when_a_leader_converts_an_old_state),
         LEADER_TEST(a_page_keeps_a_transaction_together),
         LEADER_TEST(a_large_change_does_not_shorten_the_pages_before_it),
         LEADER_TEST(too_many_short_arguments_give_reload),

@@ -11,7 +11,7 @@ static int set_up_leader(void **state)
     set_up(state);
     settings = DATA_SETTINGS_DEFAULT;
     settings.change_retention = 0;
-    leader = (struct data_leader){.upgraded = true, .counts = true, .clock = 1};
+    leader = (struct data_leader){.clock = 1};
     db.leader.keyspace.leader = &leader;
     db.leader.keyspace.settings = &settings;
     return 0;
@@ -109,7 +109,7 @@ static void old_rows_are_counted_while_commands_change_them(void **state)
 
     (void)state;
     rand_seed(&rand, 1);
-    leader.counts = false;
+    db.leader.keyspace.leader = NULL; /* writes the old formats */
     for (unsigned i = 0; i < 3 * 150; i++) {
         run("HSET h%u %u value", i % 3, i / 3);
         run("RPUSH l%u element:%u", i % 3, i);
@@ -118,9 +118,13 @@ static void old_rows_are_counted_while_commands_change_them(void **state)
         run("XADD x%u %u-1 field value", i % 3, i / 3);
         run("SET k%u value", i / 3);
     }
+    begin();
+    db.txn.state.coordinates = true;
+    execute("SET k0 value");
+    finish();
     assert_false(data_count_is_exact(&db.txn.state));
     assert_int_equal(db.leader.rows[0].value.data[0], 0x82);
-    leader.counts = true;
+    db.leader.keyspace.leader = &leader;
     unsigned steps = 0;
 
     for (; count_step(1); steps++, db.leader.now_ms++)

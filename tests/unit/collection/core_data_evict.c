@@ -16,7 +16,7 @@ static int set_up_leader(void **state)
     set_up(state);
     settings = DATA_SETTINGS_DEFAULT;
     settings.change_retention = 0;
-    leader = (struct data_leader){.upgraded = true, .counts = true, .clock = 1};
+    leader = (struct data_leader){.clock = 1};
     db.leader.keyspace.leader = &leader;
     db.leader.keyspace.settings = &settings;
     return 0;

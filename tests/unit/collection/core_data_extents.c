@@ -1,6 +1,7 @@
 /* Strings in extents, and the change stream's references to them. The model is a database that stores chunks, and copies each
  * value into its stream. */
 #include "core/linearizable/copy/group_copy.h"
+#include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_pin.h"
 #include "core/linearizable/data/data_snapshot.h"
@@ -17,7 +18,28 @@ static struct host {
     struct data_settings settings;
     struct buf changes;
     struct resp_out reply;
+    bool writes_chunks; /* as the releases without extents did */
 } real, model;
+
+void replace_with_extents(struct data_txn *txn, struct data_key *key, struct slice bytes);
+
+/* NOLINTBEGIN(bugprone-suspicious-include) */
+#define data_bytes_replace replace_with_extents
+#include "core/linearizable/data/data_bytes.c"
+#undef data_bytes_replace
+/* NOLINTEND(bugprone-suspicious-include) */
+
+void data_bytes_replace(struct data_txn *txn, struct data_key *key, struct slice bytes)
+{
+    if (!(txn->keyspace->leader == &model.leader || real.writes_chunks)) {
+        replace_with_extents(txn, key, bytes);
+        return;
+    }
+    data_key_reset(txn, key, DATA_STRING);
+    write_range(txn, key, 0, bytes);
+    if (bytes.len > DATA_CHUNK)
+        data_change_set(txn, key, bytes);
+}
 
 static struct rand dice;
 static uint8_t noise[2 * VALUE_BYTES];
@@ -48,10 +70,9 @@ static int delete_and_note(void *context, struct slice key)
 
 static void open_host(struct host *h, struct database *database)
 {
-    *h = (struct host){
-        .db = database,
-        .leader = {.upgraded = true, .counts = true, .clock = 1, .changes = &h->changes},
-        .settings = DATA_SETTINGS_DEFAULT};
+    *h = (struct host){.db = database,
+                       .leader = {.clock = 1, .changes = &h->changes},
+                       .settings = DATA_SETTINGS_DEFAULT};
     resp_init(&h->reply);
     database->leader.keyspace.leader = &h->leader;
     database->leader.keyspace.settings = &h->settings;
@@ -63,7 +84,6 @@ static int set_up_hosts(void **state)
     database_init(&model_db, START_MS);
     open_host(&real, &db);
     open_host(&model, &model_db);
-    real.leader.stores_extents = true;
     db.leader.keyspace.put = put_and_note;
     db.leader.keyspace.del = delete_and_note;
     rand_seed(&dice, 1);
@@ -413,7 +433,7 @@ static void run_history(void)
 {
     compare("set k0 x"); /* both choose the same seed */
     for (unsigned step = 0; step < STEPS; step++) {
-        real.leader.stores_extents = step > 20;
+        real.writes_chunks = step <= 20;
         random_transaction();
         if (below(2) == 0)
             sweep(1 + below(40));

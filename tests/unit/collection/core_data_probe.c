@@ -77,8 +77,7 @@ static int set_up_cold(void **state)
     set_up(state);
     settings = DATA_SETTINGS_DEFAULT;
     settings.change_retention = 0;
-    leader = (struct data_leader){
-        .upgraded = true, .counts = true, .lists_streams = true, .defers_trims = true, .clock = 1};
+    leader = (struct data_leader){.clock = 1};
     keyspace->leader = &leader;
     keyspace->settings = &settings;
     keyspace->allows_probes = true;
@@ -234,7 +233,6 @@ static void extents_and_pinned_strings_are_fetched_together(void **state)
     struct buf changes = {0};
 
     (void)state;
-    leader.stores_extents = true;
     fill(MANY, "APPEND chunks ^");
     fill(1, "BITOP NOT long chunks");
     check("GET long", "", 3);

@@ -119,7 +119,7 @@ static void the_change_stream_shrinks_while_space_is_short(void **state)
     struct buf changes = {0};
 
     (void)state;
-    leader = (struct data_leader){.upgraded = true, .changes = &changes};
+    leader = (struct data_leader){.changes = &changes};
     db.leader.keyspace.leader = &leader;
     for (unsigned i = 0; i < 30; i++) {
         size_t at = 0, same = 0;

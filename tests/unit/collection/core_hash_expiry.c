@@ -14,7 +14,7 @@ static void lead(void)
 {
     static const struct data_settings settings = {.change_retention = 0};
 
-    leader = (struct data_leader){.upgraded = true, .counts = true, .clock = 1};
+    leader = (struct data_leader){.clock = 1};
     db.leader.keyspace.leader = &leader;
     db.leader.keyspace.settings = &settings;
 }
@@ -277,9 +277,6 @@ static void the_payloads_of_valkey_and_redis_are_restored(void **state)
     }
     assert_non_null(strstr(restore(bodies[0], 12), "Bad data format"));
     assert_string_equal(restore(BYTES("\x16\1\1x\1v\5\0\0\0\0\0\0\0"), 80), "+OK\r\n");
-    leader.old_hashes = true;
-    assert_non_null(strstr(restore(bodies[0], 80), "protocol 7"));
-    assert_non_null(strstr(run("HSETEX h EX 1 FIELDS 1 f v"), "protocol 7"));
     expect("DBSIZE", ":0");
 }
 

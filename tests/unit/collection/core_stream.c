@@ -7,6 +7,8 @@
 #include "core/linearizable/stream/stream_sweep.h"
 #include "tests/unit/kit/data_test_kit.h"
 
+static struct buf changes;
+
 #define BYTES(literal) slice_of(literal, sizeof(literal) - 1)
 #define GENERATION_1   "\3\0\0\0\0\0\0\0\0\3\0\0\0\0\0\0\0\1"
 #define CORRUPT_HLL    "-INVALIDOBJ Corrupted HLL object detected"
@@ -150,8 +152,7 @@ static void a_poll_logs_nothing_until_all_members_store_attempts(void **state)
 
 static void a_consumer_is_seen_when_it_tries_and_active_when_it_gets_an_entry(void **state)
 {
-    static struct buf changes;
-    static struct data_leader leader = {.stores_attempts = true, .changes = &changes};
+    static struct data_leader leader = {.changes = &changes};
 
     (void)state;
     db.leader.keyspace.leader = &leader;
@@ -236,7 +237,7 @@ static void make_garbage(void)
 static void background_steps_delete_the_garbage_of_a_stream_under_any_name(void **state)
 {
     (void)state;
-    leader = (struct data_leader){.lists_streams = true};
+    leader = (struct data_leader){.changes = &changes};
     db.leader.keyspace.leader = &leader;
     run("SET other v");
     sweep_streams();
@@ -256,11 +257,11 @@ static void background_steps_delete_the_garbage_of_a_stream_under_any_name(void 
 static void a_search_finds_the_garbage_that_an_earlier_release_has_left(void **state)
 {
     (void)state;
-    make_garbage();
+    make_garbage(); /* without a leader, it is not listed */
     for (unsigned i = 0; i < 300; i++)
         run("SET key:%u v", i);
     assert_int_equal(rows_in(DATA_TABLE_LISTED), 0);
-    leader = (struct data_leader){.lists_streams = true};
+    leader = (struct data_leader){.changes = &changes};
     db.leader.keyspace.leader = &leader;
     sweep_streams();
     assert_int_equal(rows_in(DATA_TABLE_ELEMENT), 2);

@@ -403,24 +403,6 @@ static void reading_takes_no_memory(void **state)
     assert_int_equal(db.txn.error, 0);
 }
 
-static void the_old_limits_hold_until_all_members_are_upgraded(void **state)
-{
-    static struct data_leader leader = {.old_limits = true};
-    struct slice set[] = {slice_str("SET"), slice_str("large"), slice_of(large, sizeof large)};
-
-    (void)state;
-    db.leader.keyspace.leader = &leader;
-    assert_string_equal(run_argv(3, set),
-                        "-ERR string exceeds maximum allowed size (8388608 bytes)\r\n");
-    expect("SETBIT sparse 67108864 1", "-ERR bit offset is not an integer or out of range");
-    set[2].len--;
-    assert_string_equal(run_argv(3, set), "+OK\r\n");
-    begin();
-    while (execute("COPY large copy REPLACE") == 0)
-        continue;
-    assert_non_null(strstr(finish(), "until every member speaks protocol 6"));
-}
-
 static void a_slow_pattern_is_refused_and_not_taken_as_a_mismatch(void **state)
 {
     static char name[LIMIT_KEY], pattern[1000];
@@ -459,7 +441,6 @@ int main(void)
         DATA_TEST(randomkey_returns_every_live_key_and_no_other),
         DATA_TEST(a_transaction_beyond_request_memory_is_refused_whole),
         DATA_TEST(reading_takes_no_memory),
-        DATA_TEST(the_old_limits_hold_until_all_members_are_upgraded),
         DATA_TEST(a_slow_pattern_is_refused_and_not_taken_as_a_mismatch),
     };
 

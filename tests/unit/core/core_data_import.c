@@ -6,8 +6,7 @@ static struct buf changes;
 
 static void start_import(void)
 {
-    leader = (struct data_leader){
-        .upgraded = true, .counts = true, .allows_imports = true, .clock = 1, .changes = &changes};
+    leader = (struct data_leader){.clock = 1, .changes = &changes};
     db.leader.keyspace.leader = &leader;
     expect("CW.IMPORT ADVANCE 0 7 1000 here NEW", "+OK");
 }
@@ -30,8 +29,6 @@ static void a_batch_takes_effect_once_and_in_order(void **state)
     assert_non_null(strstr(run_batch("CW.IMPORT ADVANCE 8 8 1000 same"), "takes a token"));
     assert_non_null(strstr(run_batch("CW.IMPORT ADVANCE 8 9 3600001 long"), "takes a token"));
     expect("CW.IMPORT STATUS", "*3\r\n:8\r\n:1000\r\n$4\r\nnext");
-    leader.allows_imports = false;
-    assert_non_null(strstr(run_batch("CW.IMPORT ADVANCE 8 9 1000 old"), "protocol 7"));
     expect("GET n", "$1\r\n1");
     expect("DBSIZE", ":1");
 }

@@ -51,13 +51,11 @@ static void a_commit_travels_with_the_next_entries_or_after_a_delay(void **state
     assert_int_equal(raft_committed(C->raft), 4);
 }
 
-/* A follower that has been rolled back refuses a message within which the time steps back. */
 static void a_step_back_in_time_begins_a_new_message(void **state)
 {
     struct raft_ticket ticket;
 
     (void)state;
-    raft_set_upgraded(A->raft, true);
     raft_set_clock(A->raft, kit.now_ms, 5000000);
     propose(A, 10);
     raft_set_clock(A->raft, kit.now_ms, 1000);
@@ -283,7 +281,6 @@ static void the_disk_of_a_non_voting_replica_does_not_limit_the_leader(void **st
 {
     (void)state;
     make_c_non_voting();
-    raft_set_upgraded(C->raft, true);
     raft_room_set_short(C->raft, true);
     raft_set_unfit(C->raft, true);
     kit_exchange(2);
@@ -295,7 +292,6 @@ static void the_disk_of_a_non_voting_replica_does_not_limit_the_leader(void **st
 static void a_lagging_voter_does_not_make_up_for_a_full_one(void **state)
 {
     (void)state;
-    raft_set_upgraded(B->raft, true);
     raft_room_set_short(B->raft, true);
     raft_set_unfit(B->raft, true);
     propose(A, 10);
@@ -371,8 +367,6 @@ static void a_remote_snapshot_has_a_window_and_survives_a_loss(void **state)
     kit.last_piece = 100;
     kit.intercept = lose_one_piece;
     assert_int_equal(raft_want(A->raft, NULL, 0), 0);
-    raft_snapshot_set_upgraded(A->raft, true);
-    raft_snapshot_set_upgraded(C->raft, true);
     raft_state_damaged(C->raft);
     for (int round_trip = 0; round_trip < 25; round_trip++) {
         for (int turn = 0; turn < 2 * RAFT_SNAPSHOT_WINDOW; turn++)
@@ -407,7 +401,6 @@ static void a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe
 static void begin_endless_snapshot(void)
 {
     kit.last_piece = UINT64_MAX;
-    raft_snapshot_set_resumable(A->raft, true);
     raft_state_damaged(C->raft);
 }
 
@@ -470,14 +463,6 @@ static void a_lasting_debt_slows_the_writers_below_the_pace_of_the_receiver(void
     }
     C->cut_off = true;
     assert_in_range(write_for(3, 300), 99, 100);
-}
-
-static void writers_are_throttled_before_all_nodes_can_resume_snapshots(void **state)
-{
-    (void)state;
-    begin_endless_snapshot();
-    raft_snapshot_set_resumable(A->raft, false);
-    assert_in_range(write_for(10, 300), 30, 36);
 }
 
 static void a_slow_snapshot_lowers_the_floor_only_if_the_log_would_not_fit(void **state)
@@ -572,7 +557,6 @@ int main(void)
         TEST(writers_slow_down_to_the_pace_of_a_snapshot),
         TEST(a_crawling_receiver_leaves_the_writers_a_third_and_a_hung_one_all),
         TEST(a_lasting_debt_slows_the_writers_below_the_pace_of_the_receiver),
-        TEST(writers_are_throttled_before_all_nodes_can_resume_snapshots),
         TEST(a_slow_snapshot_lowers_the_floor_only_if_the_log_would_not_fit),
         TEST(a_configured_floor_limits_the_throttle_or_turns_it_off),
         TEST(a_reader_that_is_behind_leaves_the_writers_a_ninth),

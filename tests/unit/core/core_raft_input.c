@@ -165,8 +165,6 @@ static void damaged_messages_of_every_kind_break_no_invariant(void **state)
         kit_start(state);
         rand_seed(&dice, seed);
         kit.intercept = damage;
-        for (int i = 0; i < KIT_NODES; i++)
-            raft_snapshot_set_resumable(kit.nodes[i].raft, seed % 2 == 0);
         for (int step = 0; step < 80; step++) {
             uint64_t i = rand_below(&dice, KIT_NODES), k = i + 1 + rand_below(&dice, KIT_NODES - 1);
 

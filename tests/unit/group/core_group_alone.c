@@ -102,7 +102,7 @@ static int start_node(void **state)
         .q_bits = 3,
         .n = 1,
         .member_count = 1,
-        .members = {{.id.b = {1}, .workers = 1, .protocol = PROTOCOL_SHARED_MAXMEMORY}},
+        .members = {{.id.b = {1}, .workers = 1, .protocol = PROTOCOL_NEWEST}},
         .groups = {.founding = 1, .databases = 2}};
     static struct ring_index index;
     const struct group_set_options options = {.election_ms = 200, .timeout_ms = 5000};

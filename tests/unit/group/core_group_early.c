@@ -178,13 +178,13 @@ static int begin(void **state)
 
     (void)state;
     memset(&host, 0, sizeof host);
-    host.view = (struct ring_view){
-        .epoch = 1,
-        .q_bits = 3,
-        .n = 1,
-        .member_count = 1,
-        .members = {{.id.b = {1}, .workers = 1, .protocol = PROTOCOL_READS_PASS_WRITES}},
-        .groups = {.founding = 1, .databases = 2}};
+    host.view =
+        (struct ring_view){.epoch = 1,
+                           .q_bits = 3,
+                           .n = 1,
+                           .member_count = 1,
+                           .members = {{.id.b = {1}, .workers = 1, .protocol = PROTOCOL_NEWEST}},
+                           .groups = {.founding = 1, .databases = 2}};
     ring_index_build(&host.view, 1, &host.index);
     assert_int_equal(
         raft_bootstrap(&(struct raft_member){.node.b = {1}, .voter = 1}, 1, 1, &stored), 0);
@@ -406,16 +406,6 @@ static void reads_pass_writes_that_wait_for_disk_space(void **state)
     assert_int_equal(group_dispatch_pending(host.set), 0);
 }
 
-static void no_read_passes_until_all_members_are_upgraded(void **state)
-{
-    (void)state;
-    host.view.members[0].protocol = PROTOCOL_READS_PASS_WRITES - 1;
-    group_set_view(host.set, &host.view, &host.index);
-    call(0, GROUP_WRITE, "incr a", "");
-    call(1, 0, "get b", "");
-    expect_after_syncs(":2 $1 2 ");
-}
-
 /* Overwrite 10 MB of keys in turn, at 100 MB/s or more. Returns the bytes that were submitted. */
 static size_t write_for(unsigned ms)
 {
@@ -497,7 +487,6 @@ int main(void)
         TEST(a_read_that_hides_an_expired_field_waits_until_the_time_is_committed),
         TEST(reads_pass_writes_that_wait_for_room_in_the_log),
         TEST(reads_pass_writes_that_wait_for_disk_space),
-        TEST(no_read_passes_until_all_members_are_upgraded),
         TEST(writes_pause_until_a_slower_backup_has_overtaken_them),
         TEST(a_backup_that_hangs_stops_neither_reads_nor_writes),
     };

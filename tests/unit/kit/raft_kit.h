@@ -125,12 +125,6 @@ static inline int kit_snapshot_read(void *context, const struct node_id *to, uin
     return 0;
 }
 
-static inline int kit_snapshot_write(void *context, uint64_t piece, struct slice data)
-{
-    (void)context, (void)piece;
-    return slice_equal(data, slice_str("rows")) ? 0 : -ERR_FORMAT;
-}
-
 static inline void kit_install(void *context, const struct raft_base *base, uint64_t complete,
                                bool keep_log)
 {
@@ -182,10 +176,11 @@ static inline int kit_snapshot_stage(void *context, uint64_t piece, struct slice
 {
     struct kit_node *n = context;
 
-    (void)resumed;
-    memcpy(n->checkpoint, checkpoint.data, checkpoint.len);
+    (void)piece, (void)resumed;
+    if (checkpoint.len > 0)
+        memcpy(n->checkpoint, checkpoint.data, checkpoint.len);
     n->checkpoint_len = checkpoint.len;
-    return kit_snapshot_write(n, piece, data);
+    return slice_equal(data, slice_str("rows")) ? 0 : -ERR_FORMAT;
 }
 
 static inline bool kit_snapshot_ready(void *context)
@@ -213,14 +208,13 @@ static inline struct raft_host kit_host(struct kit_node *n)
                               kit_snapshot_open,
                               kit_snapshot_read,
                               kit_snapshot_close,
-                              kit_snapshot_write,
+                              kit_snapshot_stage,
                               kit_install,
                               NULL,
                               NULL,
                               kit_snapshot_release,
                               kit_snapshot_cursor,
                               kit_snapshot_seek,
-                              kit_snapshot_stage,
                               kit_snapshot_ready,
                               kit_snapshot_checkpoint,
                               NULL};

@@ -280,7 +280,8 @@ static void an_exact_snapshot_has_the_changes_behind_its_scan(void **state)
     b->receiving = true;
     for (uint64_t piece = 0; piece < pieces; piece++) {
         assert_int_equal(await_piece(a, piece, &data, &last), 0);
-        while (b->disk->log.snapshot_write(b->context, piece, data) == -ERR_AGAIN)
+        while (b->disk->log.snapshot_stage(b->context, piece, data, false, slice_of(NULL, 0)) ==
+               -ERR_AGAIN)
             rig_wait(b);
     }
     const struct raft_base base = rig_base(a->disk->log.snapshot_point(a->context, &standby));
@@ -588,11 +589,14 @@ static void a_damaged_or_abandoned_snapshot_leaves_the_rows_alone(void **state)
     while (out->snapshot_read(out->context, &node, 0, &data, &last) != 0)
         rig_wait(&f->a);
     assert_true(last);
-    assert_int_equal(in->snapshot_write(in->context, 1, data), -ERR_FORMAT);
+    assert_int_equal(in->snapshot_stage(in->context, 1, data, false, slice_of(NULL, 0)),
+                     -ERR_FORMAT);
     for (size_t len = 0; len < data.len; len += 1 + len / 4)
-        assert_int_equal(in->snapshot_write(in->context, 0, slice_of(data.data, len)), -ERR_FORMAT);
+        assert_int_equal(
+            in->snapshot_stage(in->context, 0, slice_of(data.data, len), false, slice_of(NULL, 0)),
+            -ERR_FORMAT);
     f->b.receiving = true;
-    while (in->snapshot_write(in->context, 0, data) != 0)
+    while (in->snapshot_stage(in->context, 0, data, false, slice_of(NULL, 0)) != 0)
         rig_wait(&f->b);
     assert_int_equal(count_files(f->dir_b, "groups/1/rows-*"), 1);
     f->b.receiving = false;
