@@ -31,6 +31,7 @@ IS_QUICK := $(and $(filter-out 0,$(QUICK)),$(FULL_MARK),$(if $(wildcard $(FULL_M
 OPTIMIZE_HOT := $(filter undefined,$(origin CFLAGS)$(SAN)$(IS_QUICK))
 HOT_CFLAGS := $(if $(OPTIMIZE_HOT),-O3 -fno-tree-vectorize -fomit-frame-pointer)
 HOT      := base core/catalog core/command $(addprefix core/linearizable/,data collection rows group dispatch) store/group store/lmdb store/runs \
+            $(addprefix core/linearizable/group/,link leader forwarder replica set) \
             $(addprefix workers/,available/order available/scan batch catalog client connection dispatch \
               linearizable/database linearizable/group resp services table)
 # With sanitizers, -O1 halves the compile time, and -Og saves another third. More pays only where the tests spend their time.

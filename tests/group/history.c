@@ -4,7 +4,7 @@
 #include "tests/group/world.h"
 
 #include "core/linearizable/data/data_effects.h"
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 #include <stdio.h>
 

@@ -7,7 +7,7 @@
 
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -3,7 +3,7 @@
 #include "tests/group/world.h"
 
 #include "core/linearizable/data/data.h"
-#include "core/linearizable/group/group_forwarder.h"
+#include "core/linearizable/group/forwarder/group_forwarder.h"
 
 #define HOUR_MS      3600000
 #define TOLERANCE_MS 60

@@ -2,7 +2,7 @@
  * the control sessions' requests and answers through this file (scripts/sim.mk). */
 #include "tests/group/sharded.h"
 
-#include "core/linearizable/group/group_forwarder.h"
+#include "core/linearizable/group/forwarder/group_forwarder.h"
 #include "core/linearizable/shard/shard_locks.h"
 #include "core/linearizable/shard/shard_split.h"
 

@@ -17,8 +17,8 @@
 #ifndef CLOCKWISE_CORE_COPY_GROUP_ARCHIVE_H
 #define CLOCKWISE_CORE_COPY_GROUP_ARCHIVE_H
 
-#include "core/linearizable/group/group_batch.h"
 #include "core/linearizable/group/group_slots.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 struct group_mark {
     struct group_timeline timeline;

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_CORE_COPY_GROUP_BACKUP_H
 #define CLOCKWISE_CORE_COPY_GROUP_BACKUP_H
 
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 /* The `command` of struct group_hooks. */
 bool group_backup_run(struct group_batch *b, struct data_txn *txn, uint32_t argc,

@@ -7,7 +7,7 @@
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 #include "core/linearizable/value/data_restore.h"
 
 #define PAGE_CHANGES 32768u

@@ -6,7 +6,7 @@
 #define CLOCKWISE_CORE_COPY_GROUP_LOG_READER_H
 
 #include "core/linearizable/copy/group_copy.h"
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 /* All zero has nothing to read. */
 struct group_log_reader {

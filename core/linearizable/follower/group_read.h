@@ -7,7 +7,7 @@
 #ifndef CLOCKWISE_CORE_FOLLOWER_GROUP_READ_H
 #define CLOCKWISE_CORE_FOLLOWER_GROUP_READ_H
 
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 #include "core/waits.h"
 
 /* The `outcome` of READ_ANSWER. It concerns the requests after those that have replies. The numbers are on the wire. */

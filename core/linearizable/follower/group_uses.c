@@ -2,7 +2,7 @@
  * lost is not repeated, and a replica that reads more keys than it may report drops the rest. */
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/follower/group_read.h"
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 #include <stdlib.h>
 

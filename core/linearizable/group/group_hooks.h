@@ -8,10 +8,11 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_HOOKS_H
 #define CLOCKWISE_CORE_GROUP_GROUP_HOOKS_H
 
-#include "core/linearizable/group/group_forwarder.h"
+#include "core/linearizable/group/group_forward.h"
 
 struct data_txn;
 struct group_batch;
+struct group_forwarder;
 struct group_lead;
 struct group_replica;
 struct group_session;

@@ -1,13 +1,19 @@
-/* The inside of a group set: its replicas and its links. The host uses neither this, nor group_forwarder.h
- * (the client's side), group_lead.h (the leader's sessions) or group_batch.h (execution). */
+/* The state that the actors of a group set share. Not for the host. Each sub-folder calls only those before it, and reaches
+ * the later ones through struct group_upcalls:
+ *
+ *   link/        messages, pings, and the clocks that they measure
+ *   leader/      sessions, batches and execution
+ *   forwarder/   the client's side
+ *   replica/     a replica's life and its turn: Raft, the disk, and applying entries
+ *   set/         opens the set, follows the ring view, and gives each actor its messages */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_IMPL_H
 #define CLOCKWISE_CORE_GROUP_GROUP_IMPL_H
 
 #include "base/buf_pool.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "core/linearizable/group/group_defer.h"
 #include "core/linearizable/group/group_failover.h"
-#include "core/linearizable/group/group_forwarder.h"
 #include "core/linearizable/group/group_hooks.h"
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_place.h"
@@ -100,11 +106,13 @@ struct group_replica {
     struct raft *raft;
     uint64_t applied;
     bool damaged;
+    bool time_agreed;       /* it leads, and a majority has reported its clocks in this term */
     bool has_time;          /* it has learnt an agreed time, as the leader or from one, */
     int64_t time_offset_ms; /* and this is its offset, as in struct group_path */
     struct group_fragments fragments;
     struct group_rows rows;  /* empty, or being undone, unless it leads */
     struct group_lead *lead; /* NULL unless it leads */
+    uint64_t elected_ms;     /* while it leads */
     struct group_share share;
     uint64_t requests; /* that it has executed */
 
@@ -117,6 +125,18 @@ struct group_replica {
 struct group_attachment {
     size_t offset; /* of the message */
     struct buf replies;
+};
+
+/* All that a sub-folder calls in those after it. None is NULL, and none is called for each request. */
+struct group_upcalls {
+    /* link/: the set's `out` has this replica's heartbeat for that node, and more messages may follow it. */
+    void (*heartbeat)(struct group_replica *r, const struct node_id *to);
+    /* link/: the worker has worked for an election timeout without reading a message. */
+    void (*long_work)(struct group_set *s);
+    /* leader/: a batch has met a damaged row. */
+    void (*damaged)(struct group_replica *r);
+    /* forwarder/: a leader has told this map. */
+    void (*learn_shards)(struct group_set *s, uint32_t database, struct ring_shards shards);
 };
 
 struct group_set {
@@ -165,6 +185,8 @@ struct group_set {
     /* The state of the upper folders. */
     struct shard_router *shards; /* NULL until a sharded database is used */
     struct group_followers *followers;
+
+    struct group_upcalls up;
 
     struct buf out;         /* the payload that is being built */
     struct buf labels;      /* of the FORWARD that is being built */
@@ -259,132 +281,5 @@ static inline void group_replica_touch(struct group_replica *r)
     group_replica_set_due(r, 0);
     r->set->due_ms = 0;
 }
-
-/* The groups' own share of the functions with these names in ../dispatch/group_dispatch.h. */
-int group_set_open(struct group_set **out, const struct group_set_options *options,
-                   const struct group_set_host *host, const struct group_hooks *hooks,
-                   uint64_t now_ms);
-void group_set_close(struct group_set *s);
-void group_set_link_down(struct group_set *s, struct group_peer peer);
-void group_set_wake(struct group_set *s, struct group_id group);
-void group_set_fetched(struct group_set *s, uint64_t token);
-void group_set_status(struct group_set *s, struct group_id group, struct group_status *out);
-
-/* group_receive.c. Handle a message of this founding about a known group. -ERR_FORMAT if it is garbage, or for an upper folder. */
-int group_receive_message(struct group_set *s, struct group_peer from, const struct group_msg *m);
-
-/* group_set.c. The running replica of the group with this number, with its clock set, or NULL. */
-struct group_replica *group_set_running(struct group_set *s, uint32_t number);
-/* A leader has told this map. */
-void group_set_learn_shards(struct group_set *s, uint32_t database, struct ring_shards shards);
-
-/* group_link.c: addresses, sending and pings. */
-bool group_link_present(const struct group_set *s, uint16_t member);
-/* The worker of a member that owns a group's replica. */
-struct group_peer group_link_owner(const struct group_set *s, uint16_t member,
-                                   struct group_id group);
-/* Fills in the header of *m. */
-void group_link_send(struct group_set *s, struct group_peer to, struct group_id group,
-                     struct group_msg *m);
-/* The same for an ANSWER, EARLY or PIECE, whose replies it fills in. It may take their buffer. */
-void group_link_send_replies(struct group_set *s, struct group_peer to, struct group_id group,
-                             struct group_msg *m, struct buf *replies);
-/* The same for a FORWARD. A leader in this worker may handle it during the call. */
-void group_link_send_requests(struct group_set *s, struct group_peer to, struct group_id group,
-                              struct group_msg *m);
-void group_link_send_raft(void *replica, const struct node_id *to, const struct raft_msg *m);
-/* Note whether a replica needs pings. */
-void group_link_follow_role(struct group_replica *r);
-/* Returns when to call it again. */
-uint64_t group_link_ping(struct group_set *s);
-/* Ping in the middle of long work, if that is due by the host's clock. */
-void group_link_keep_alive(struct group_set *s);
-
-/* The members or the leader of a group may have changed. For a while its pings go to other nodes too. */
-void group_link_stir(struct group_replica *r);
-/* `running` is that of a TIMED_PONG about the groups from `first` on. */
-void group_link_on_pong(struct group_set *s, uint16_t member, uint32_t first, uint32_t running);
-/* Answer a PING or TIMED_PING. */
-void group_link_on_ping(struct group_set *s, struct group_peer from, const struct group_msg *m);
-
-/* group_path.c: round trips to the other nodes, and their clocks. */
-/* Another node has measured this round trip to this one. */
-void group_path_add_round_trip(struct group_set *s, uint16_t member, uint64_t round_trip_ms);
-void group_path_on_pong(struct group_set *s, uint16_t member, const struct group_msg_TIMED_PONG *m);
-/* The member has announced pauses of this length. 0 withdraws that. */
-void group_path_on_busy(struct group_set *s, uint16_t member, uint32_t pause_ms);
-uint32_t group_path_pause_ms(const struct group_set *s, uint16_t member);
-/* NULL unless the member has answered a ping recently. */
-const struct group_path *group_path_answered(const struct group_set *s, uint16_t member);
-/* Both are 0 without a recent measurement, but at least election_ms for a node in another data centre. */
-uint32_t group_path_round_trip_ms(const struct group_set *s, uint16_t member);
-uint32_t group_path_farthest_ms(const struct group_set *s);
-
-/* group_time.c: the time that a group's members agree on. */
-/* The agreed time at the start of this turn, or 0 if the replica knows none. */
-uint64_t group_time_ms(const struct group_replica *r);
-/* Take the voters' latest clocks into account, if the replica leads, and call raft_set_clock(). */
-void group_time_update(struct group_replica *r);
-/* Add a TIME message to the set's `out`, if the replica knows the time. */
-void group_time_encode(struct group_replica *r);
-void group_time_on_time(struct group_replica *r, const struct group_msg_TIME *m);
-
-/* group_replica.c: a replica's life, and Raft's event loop. */
-void group_replica_place(struct group_replica *r, const struct ring_index *index);
-/* `notify`: refuse the requests that wait. */
-void group_replica_free(struct group_replica *r, bool notify);
-void group_replica_damaged(struct group_replica *r);
-
-/* A replica's turn has three steps, and the upper folders work between them. A step that returns false ends the turn,
- * because the replica does not run. */
-struct group_turn {
-    uint64_t flushed_rows;
-    bool blocked;     /* the next entry waits for the disk or for a commit */
-    bool has_replies; /* settled replies are left for the next turn */
-    uint64_t
-        lead_due_ms; /* of a leader's next turn; the caller may lower it before the last step */
-};
-/* Open or close the disk, take its news, and apply committed entries. */
-bool group_replica_apply(struct group_replica *r, struct group_turn *turn);
-/* Run a leader's batch, and send Raft's messages and the settled replies. */
-bool group_replica_execute(struct group_replica *r, struct group_turn *turn);
-void group_replica_schedule(struct group_replica *r, const struct group_turn *turn);
-
-/* Add a RELOAD message to the set's `out`, if the replica leads and that member is full. */
-void group_replica_offer_reload(struct group_replica *r, const struct node_id *to);
-void group_replica_on_reload(struct group_replica *r, const struct group_msg_RELOAD *m);
-
-/* group_progress.c: a leader shows its forwarders that it works. All but the last need r->lead. */
-void group_progress_note(struct group_replica *r);
-/* Once per turn, after entries have been applied. `flushed_rows` is 0 unless the leader waits for memory. */
-void group_progress_update(struct group_replica *r, uint64_t flushed_rows);
-/* `queued`: the forwarder waits for the worker's other leaders, so only the majority counts. */
-void group_progress_report(struct group_replica *r, struct group_peer to, bool queued);
-/* The worker is in the middle of long work, and reads no messages. */
-void group_progress_announce(struct group_set *s);
-
-/* group_budget.c: the memory that a worker's leaders share. */
-/* Count the replica's memory as it is now. An open batch stays counted as it was admitted. */
-void group_budget_count(struct group_replica *r);
-/* Must the leader wait for its own commits or disk? */
-bool group_budget_exceeded(const struct group_replica *r);
-/* May a leader that has no room for rows still hold the replies of some reads? */
-bool group_budget_admits_reads(const struct group_replica *r);
-/* May the leader start a batch? If not, it is queued, and is woken in its turn. */
-bool group_budget_take(struct group_replica *r);
-/* The same for a suspended request that has taken so many bytes. */
-bool group_budget_resume(struct group_replica *r, size_t bytes);
-bool group_budget_waits(const struct group_replica *r);
-/* Can others be waiting for the memory that this leader has? */
-bool group_budget_is_holder(const struct group_replica *r);
-/* The replica has no batch to start any more. */
-void group_budget_leave(struct group_replica *r);
-
-/* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
-bool group_apply_committed(struct group_replica *r);
-/* Go on with the search in *p, up to this committed entry. The result depends only on the log, so all replicas agree, wherever they
- * begin. Returns 0, also if it has not found the end, or -ERR_AGAIN while the disk loads an entry. */
-int group_apply_find_last_fragment(const struct raft_host *log, uint64_t end,
-                                   struct group_fragments *p);
 
 #endif

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_IMPL_H
 #define CLOCKWISE_CORE_SHARD_SHARD_IMPL_H
 
-#include "core/linearizable/group/group_waits.h"
+#include "core/linearizable/group/set/group_waits.h"
 #include "core/linearizable/shard/shard_client.h"
 #include "core/linearizable/shard/shard_lead.h"
 

@@ -99,7 +99,7 @@ void shard_ingest_sweep(struct group_batch *b, struct data_txn *txn)
     struct shard_inquiry *q = &l->shard->inquiry;
     bool is_abandoned =
         txn->state.splitting & DATA_SPLIT_COPIES && !is_locked(b) && !awaits_repair(b, txn) &&
-        shard_source_is_abandoned(b, group_max(l->shard->ingest_heard_ms, l->elected_ms));
+        shard_source_is_abandoned(b, group_max(l->shard->ingest_heard_ms, b->replica->elected_ms));
 
     /* The driver is also silent if the old shard has lost its majority. A forced recovery then needs the copy. */
     q->has_source &= is_abandoned;

@@ -2,7 +2,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_LEAD_H
 #define CLOCKWISE_CORE_SHARD_SHARD_LEAD_H
 
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 /* A shard's questions to the other shards (shard_inquiry.c). */
 struct shard_inquiry {

@@ -17,7 +17,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_MERGE_H
 #define CLOCKWISE_CORE_SHARD_SHARD_MERGE_H
 
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 #include "core/linearizable/shard/shard_intent.h"
 
 struct shard_merge {

@@ -12,7 +12,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_SOURCE_H
 #define CLOCKWISE_CORE_SHARD_SHARD_SOURCE_H
 
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 #include "core/linearizable/shard/shard_request.h"
 
 /*   IDLE ──PAGE 0──► SCANNING ──a complete page──► FOLLOWING

@@ -1,6 +1,6 @@
 /* A leader's speculative rows against a model, the deduplication table, and the codec of the group messages. */
-#include "core/linearizable/group/group_dedup.h"
 #include "core/linearizable/group/group_table.h"
+#include "core/linearizable/group/leader/group_dedup.h"
 
 #include "base/err.h"
 #include "core/linearizable/data/data_effects.h"

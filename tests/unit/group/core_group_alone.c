@@ -1,5 +1,5 @@
 /* An unsharded group without hooks. The Makefile links this test with no object of copy/, shard/, follower/ or dispatch/. */
-#include "core/linearizable/group/group_impl.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"

@@ -6,8 +6,8 @@
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_row.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
-#include "core/linearizable/group/group_impl.h"
 #include "core/linearizable/group/group_pinned.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 #include "core/linearizable/shard/shard_client.h"
 #include "core/protocol.h"
 

@@ -1,5 +1,5 @@
 /* A leader whose syncs end only when the test says so. */
-#include "core/linearizable/group/group_lead.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/dispatch/group_dispatch.h"

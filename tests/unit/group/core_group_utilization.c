@@ -1,5 +1,5 @@
 /* When a leader reports that it is busy, so that health advises shards. */
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 /* A single-shard request needs several locks, and holds none while it waits. */
 #include "core/linearizable/shard/shard_locks.h"
 
-#include "core/linearizable/group/group_batch.h"
+#include "core/linearizable/group/set/group_set_impl.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,0 +1,85 @@
+/* A batch becomes at most one log entry, or several fragments if it is large (group_fragment.h). */
+#include "core/linearizable/group/leader/group_batch.h"
+
+#include "core/linearizable/group/group_fragment.h"
+
+/* The last request of an ordinary batch takes it a little beyond batch_bytes, which is one slice too. */
+void group_propose_begin(struct group_batch *b, struct group_proposal *p)
+{
+    size_t slice = b->set->options.slice_bytes;
+
+    ASSERT(b->error == 0 && buf_len(&b->lead->run) == 0);
+    *p = (struct group_proposal){.logged_to = b->start, .sliced = b->logged > slice + slice / 4};
+    if (p->sliced)
+        group_buffer_reset(&b->lead->effects); /* freeing megabytes is a turn's work too */
+}
+
+static bool is_logged(const struct group_batch *b, const struct group_proposal *p)
+{
+    return p->logged_to == group_rows_savepoint(b->rows);
+}
+
+static int propose_changes(struct group_batch *b, struct group_proposal *p)
+{
+    struct raft *raft = b->replica->raft;
+    struct buf *data = &b->lead->effects;
+    struct raft_status status;
+
+    ASSERT(p->sliced || !p->has_fragments);
+    if (p->sliced && raft_ready(raft) != 0)
+        return 0;
+    raft_status(raft, &status);
+    b->rows->index = status.last_index + 1;
+    ASSERT(b->rows->index > b->replica->applied);
+    buf_clear(data);
+    if (p->sliced) /* growing step by step would copy the slice again */
+        buf_reserve(data, b->set->options.slice_bytes * 5 / 4);
+    int rc = buf_append(data, "", 1); /* room for the mark of a fragment */
+
+    rc = rc != 0 ? rc : group_rows_log(b->rows, &p->logged_to, b->rows->index, p->sliced, data);
+    bool last = is_logged(b, p);
+
+    ASSERT(rc != 0 || last || p->sliced);
+    if (rc != 0 || buf_len(data) == 1)
+        return rc;
+    if (p->has_fragments)
+        *buf_head(data) = last ? GROUP_FRAGMENT_LAST : GROUP_FRAGMENT_MIDDLE;
+    else if (!last)
+        *buf_head(data) = GROUP_FRAGMENT_FIRST;
+    else
+        buf_consume(data, 1);
+    /* The commit of the last entry also confirms the term for the reads of the batch. */
+    if ((rc = raft_propose(raft, group_bytes(data), &p->ticket)) == 0)
+        p->has_fragments = b->lead->open_fragments = !last;
+    return rc;
+}
+
+/* A batch without changes needs no entry. A majority only confirms the term for its reads. */
+static int confirm_reads(struct group_batch *b, struct raft_ticket *ticket)
+{
+    struct raft *raft = b->replica->raft;
+
+    ASSERT(raft_leading_term(raft) == 0 || raft_leading_term(raft) == b->lead->term);
+    /* The replicas apply nothing after the fragments of an abandoned batch until another entry follows. */
+    if (b->lead->open_fragments && raft_propose(raft, slice_of(NULL, 0), ticket) == 0)
+        b->lead->open_fragments = false;
+    int rc = b->first_held != NULL ? raft_read(raft, ticket) : 0;
+
+    if (GROUP_BUG(READ_UNCONFIRMED))
+        ticket->round = 0;
+    return rc;
+}
+
+bool group_propose_next(struct group_batch *b, struct group_proposal *p)
+{
+    ASSERT(b->error == 0 && !b->rows->undoing);
+    if (is_logged(b, p)) {
+        ASSERT(p->logged_to == b->start);
+        b->error = confirm_reads(b, &p->ticket);
+        return false;
+    }
+    b->error = propose_changes(b, p);
+    if (GROUP_BUG(REPLY_EARLY))
+        p->ticket.index = 0;
+    return b->error == 0 && !is_logged(b, p);
+}
