@@ -6,6 +6,15 @@
 #include "core/linearizable/data/data_pin.h"
 #include "core/linearizable/data/data_snapshot.h"
 #include "core/linearizable/shard/shard_intent.h"
+
+void replace_with_extents(struct data_txn *txn, struct data_key *key, struct slice bytes);
+
+/* NOLINTBEGIN(bugprone-suspicious-include) */
+#define data_bytes_replace replace_with_extents
+#include "core/linearizable/data/data_bytes.c"
+#undef data_bytes_replace
+/* NOLINTEND(bugprone-suspicious-include) */
+
 #include "tests/unit/kit/data_test_kit.h"
 
 enum { KEYS = 5, VALUE_BYTES = 100000, SEEDS = 4, STEPS = 700 };
@@ -20,14 +29,6 @@ static struct host {
     struct resp_out reply;
     bool writes_chunks; /* as the releases without extents did */
 } real, model;
-
-void replace_with_extents(struct data_txn *txn, struct data_key *key, struct slice bytes);
-
-/* NOLINTBEGIN(bugprone-suspicious-include) */
-#define data_bytes_replace replace_with_extents
-#include "core/linearizable/data/data_bytes.c"
-#undef data_bytes_replace
-/* NOLINTEND(bugprone-suspicious-include) */
 
 void data_bytes_replace(struct data_txn *txn, struct data_key *key, struct slice bytes)
 {

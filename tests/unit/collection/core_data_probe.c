@@ -284,7 +284,8 @@ static void sweep(unsigned most_fetches)
 static void expiry_and_garbage_collection_fetch_their_rows_together(void **state)
 {
     (void)state;
-    fill(MANY, "SET k# ^^ PX 9");
+    fill(MANY, "APPEND k# ^^"); /* chunks, because extents are deleted without a read */
+    fill(MANY, "PEXPIRE k# 9");
     sweep(LOOKUPS);
     assert_int_equal(rows_in(DATA_TABLE_ELEMENT), 0);
     for (unsigned i = 0; i < MANY; i++) {

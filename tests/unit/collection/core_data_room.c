@@ -102,11 +102,14 @@ static void only_new_values_count_as_added_data(void **state)
 
 static void a_trim_copies_no_large_items_while_space_is_short(void **state)
 {
+    static const struct data_settings no_change_stream;
+
     (void)state;
     for (unsigned i = 0; i < 10; i++)
         push_large("RPUSH", "l");
     leader = (struct data_leader){.space = SPACE_SHORT};
     db.leader.keyspace.leader = &leader;
+    db.leader.keyspace.settings = &no_change_stream;
     expect("LTRIM l 0 3", "+OK");
     assert_true(buf_len(&db.effects) < 1000);
     run("LPOP l 3");

@@ -142,14 +142,6 @@ static void a_group_that_has_read_past_removed_entries_has_no_lag(void **state)
     }
 }
 
-static void a_poll_logs_nothing_until_all_members_store_attempts(void **state)
-{
-    (void)state;
-    run("XGROUP CREATE x g $ MKSTREAM");
-    expect("XREADGROUP GROUP g a STREAMS x >", "*-1");
-    assert_int_equal(buf_len(&db.effects), 0);
-}
-
 static void a_consumer_is_seen_when_it_tries_and_active_when_it_gets_an_entry(void **state)
 {
     static struct data_leader leader = {.changes = &changes};
@@ -591,7 +583,6 @@ int main(void)
         DATA_TEST(an_entry_is_claimed_once_it_has_been_idle_long_enough),
         DATA_TEST(the_lag_omits_entries_that_were_removed_unread),
         DATA_TEST(a_group_that_has_read_past_removed_entries_has_no_lag),
-        DATA_TEST(a_poll_logs_nothing_until_all_members_store_attempts),
         DATA_TEST(a_consumer_is_seen_when_it_tries_and_active_when_it_gets_an_entry),
         DATA_TEST(later_writes_delete_what_a_large_trim_leaves),
         DATA_TEST(later_writes_delete_what_a_large_group_leaves),

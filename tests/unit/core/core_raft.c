@@ -377,9 +377,43 @@ static void a_remote_snapshot_has_a_window_and_survives_a_loss(void **state)
     assert_int_equal(kit_status(C).condition, 0);
 }
 
+/* The receiver sees a stream that it has not offered, as a leader of protocol 9 may send it. */
+static void hide_offer(struct kit_letter *letter)
+{
+    struct raft_msg_SNAPSHOT *piece = &letter->msg.u.SNAPSHOT;
+
+    if (letter->msg.kind == RAFT_MSG_SNAPSHOT) {
+        piece->stream += 1000;
+        piece->nonce = 0;
+        piece->checkpoint = slice_of(NULL, 0);
+    } else if (letter->msg.kind == RAFT_MSG_SNAPSHOT_DONE) {
+        letter->msg.u.SNAPSHOT_DONE.stream -= 1000;
+    }
+}
+
+static void a_snapshot_without_an_offer_is_installed(void **state)
+{
+    (void)state;
+    kit.last_piece = 5;
+    kit.intercept = hide_offer;
+    raft_state_damaged(C->raft);
+    assert_int_equal(kit_status(C).condition, RAFT_DAMAGED);
+    kit_exchange(30);
+    assert_int_equal(kit_status(C).condition, 0);
+    assert_int_equal(C->checkpoint_len, 0);
+}
+
+static void await_offer(struct kit_letter *letter)
+{
+    if (letter->msg.kind == RAFT_MSG_SNAPSHOT_OFFER)
+        kit.intercept = NULL;
+}
+
+/* As raft_log_needed() asks, the host keeps the log once a stream is open. */
 static void a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe(void **state)
 {
     (void)state;
+    kit.intercept = await_offer;
     for (int round = 0; round < 20; round++) {
         C->cut_off = round < 10;
         kit.last_piece = 0;
@@ -392,7 +426,8 @@ static void a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe
         kit_exchange(1);
         struct raft_status s = kit_status(A);
 
-        raft_compact(A->raft, &(struct raft_point){.index = s.applied, .term = s.vote.term});
+        if (kit.intercept != NULL)
+            raft_compact(A->raft, &(struct raft_point){.index = s.applied, .term = s.vote.term});
     }
     assert_true(kit_status(C).base_index > 2);
 }
@@ -553,6 +588,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(a_commit_travels_with_the_next_entries_or_after_a_delay,
                                         start_with_commit_delay, kit_stop),
         TEST(a_remote_snapshot_has_a_window_and_survives_a_loss),
+        TEST(a_snapshot_without_an_offer_is_installed),
         TEST(a_follower_gets_a_snapshot_although_the_base_moves_during_each_probe),
         TEST(writers_slow_down_to_the_pace_of_a_snapshot),
         TEST(a_crawling_receiver_leaves_the_writers_a_third_and_a_hung_one_all),

@@ -170,10 +170,26 @@ static void a_group_writes_reads_and_expires_keys_without_the_upper_folders(void
     assert_int_equal(status.applied, status.last_index);
 }
 
+static void the_untimed_ping_of_protocol_9_is_answered(void **state)
+{
+    struct group_msg m = {.kind = GROUP_MSG_PING};
+
+    (void)state;
+    expect("+OK\r\n", GROUP_WRITE, (const char *[]){"set", "kept", "value", NULL});
+    buf_clear(&host.set->to_self);
+    assert_int_equal(group_receive_message(host.set, (struct group_peer){0}, &m), 0);
+    struct slice sent = group_bytes(&host.set->to_self);
+
+    assert_int_equal(group_msg_decode(&sent, &m), 0);
+    assert_int_equal(m.kind, GROUP_MSG_PONG);
+    assert_true(m.u.PONG.running >> DATABASE & 1);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_group_writes_reads_and_expires_keys_without_the_upper_folders),
+        cmocka_unit_test(the_untimed_ping_of_protocol_9_is_answered),
     };
 
     return cmocka_run_group_tests(tests, start_node, stop_node);

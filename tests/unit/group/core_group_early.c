@@ -458,14 +458,15 @@ static void a_backup_that_hangs_stops_neither_reads_nor_writes(void **state)
     host.value_bytes = 100000;
     write_for(20);
     request_page(0);
-    while (r->paused_until_ms == 0)
+    while (raft_copy_reader_due_ms(r->raft) <= host.now_ms)
         write_for(1);
     write_for(10);
     call(2, 0, "get a", "$1 1 ");
-    assert_true(write_for(300) > 0);
+    /* A pause lasts 250 ms, and starts again with the sweep that follows a write. */
+    assert_true(write_for(250 + GROUP_SWEEP_SOON_MS) > 0);
     run(2 * TIMEOUT_MS);
     write_for(10);
-    assert_true(r->paused_until_ms < host.now_ms);
+    assert_true(raft_copy_reader_due_ms(r->raft) < host.now_ms);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, begin, end)
