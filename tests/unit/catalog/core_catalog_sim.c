@@ -56,6 +56,7 @@ static struct {
     uint64_t now_ms;
     bool storm, has_registers;
     bool has_tenants;
+    bool has_coarse_clocks; /* so that replicas often write a register with the same timestamp */
     struct replica replicas[REPLICAS];
     struct node nodes[NODES];
     struct packet packets[PACKETS];
@@ -257,6 +258,7 @@ static void act(uint32_t i)
     struct replica *r = &world.replicas[i];
     uint64_t wall_ms = world.now_ms + world.nodes[i / WORKERS].skew_ms;
 
+    wall_ms -= world.has_coarse_clocks ? wall_ms % 1000 : 0;
     while (world.has_registers && below(3) != 0)
         write_register(r->catalog, wall_ms);
     if (below(15) == 0)
@@ -380,6 +382,7 @@ static const char *run(uint64_t seed)
     rand_seed(&world.rand, seed);
     world.has_registers = seed % 3 != 0;
     world.has_tenants = seed % 2 == 0;
+    world.has_coarse_clocks = seed % 4 == 0;
     for (size_t i = 0; i < NODES; i++)
         world.nodes[i] = (struct node){.disk = catalog_new(i, NULL, NULL), .skew_ms = below(500)};
     for (uint32_t i = 0; i < REPLICAS; i++)

@@ -103,6 +103,38 @@ static void a_script_that_waits_in_every_command_still_has_a_time_limit(void **s
     assert_has(REPLY, "script_timeout");
 }
 
+#define SHA "e0e1f9fabfc9d4800c877a703b823ac0578ff8db" /* of "return 1" */
+
+/* As release 0.2.0 has stored it. */
+static void store_script_in_row(void)
+{
+    static const char key[] = "\5\0\0\0\0\0\0\0\0" SHA;
+    struct slice text = slice_str("return 1");
+
+    assert_int_equal(run(UINT32_MAX, "incr", "k", NULL), 0); /* for the state row */
+    assert_int_equal(keyspace.put(keyspace.context, slice_of(key, sizeof key - 1), text), 0);
+}
+
+static void a_script_in_a_row_runs_and_enters_the_catalog(void **state)
+{
+    (void)state;
+    run(UINT32_MAX, "evalsha", SHA, "0");
+    assert_has(REPLY, "-NOSCRIPT");
+    store_script_in_row();
+    assert_int_equal(run(UINT32_MAX, "evalsha", SHA, "0"), 0);
+    assert_string_equal(REPLY, ":1\r\n");
+    assert_non_null(catalog_find_text(fake->engine.scripts.catalog, slice_str("return 1")));
+}
+
+static void a_flush_of_the_catalog_hides_the_scripts_in_rows(void **state)
+{
+    (void)state;
+    store_script_in_row();
+    catalog_flush(fake->engine.scripts.catalog, 1u << keyspace.database, 1);
+    run(UINT32_MAX, "evalsha", SHA, "0");
+    assert_has(REPLY, "-NOSCRIPT");
+}
+
 #define T(name) cmocka_unit_test_setup_teardown(name, setup_runner, teardown_runner)
 
 int main(void)
@@ -111,6 +143,8 @@ int main(void)
         T(commands_and_scripts_go_on_after_each_suspension),
         T(a_cancelled_request_ends_at_once_wherever_it_waits),
         T(a_script_that_waits_in_every_command_still_has_a_time_limit),
+        T(a_script_in_a_row_runs_and_enters_the_catalog),
+        T(a_flush_of_the_catalog_hides_the_scripts_in_rows),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
