@@ -4,6 +4,8 @@
 
 #include "base/hash.h"
 #include "core/linearizable/data/data_script.h"
+#include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_txn.h"
 
 #include <ctype.h>
 #include <stdio.h>
@@ -167,6 +169,32 @@ const char *txn_script_describe(const struct call *c)
 
 /* Execution. */
 
+/* These two write the rows of data_script.c, which the product only reads. */
+
+static void put_script(struct data_txn *txn, struct slice name, struct slice text)
+{
+    struct data_row_key key;
+
+    if (!data_shard_use_all(txn))
+        return;
+    data_script_prefix(txn, &key);
+    data_txn_put(txn, data_row_add_bytes(&key, name), &text, 1);
+}
+
+static void flush_scripts(struct data_txn *txn)
+{
+    struct data_row_key key;
+    struct data_row row;
+    uint8_t epoch[8];
+    struct slice value = slice_of(epoch, sizeof epoch),
+                 all = data_row_space(&key, DATA_SPACE_SCRIPTS);
+
+    if (!data_shard_use_all(txn) || !data_txn_seek(txn, all, all, &row))
+        return;
+    store_le64(epoch, load_be64(data_script_prefix(txn, &key).data + 1) + 1);
+    data_txn_put(txn, data_row_space(&key, DATA_SPACE_SCRIPT_EPOCH), &value, 1);
+}
+
 static void run_script_command(struct data_txn *txn, struct slice subcommand,
                                struct resp_out *reply)
 {
@@ -177,9 +205,9 @@ static void run_script_command(struct data_txn *txn, struct slice subcommand,
         return;
     }
     if (slice_is_word(subcommand, "flush"))
-        data_script_flush(txn);
+        flush_scripts(txn);
     else if (!data_script_get(txn, name, &text))
-        data_script_put(txn, name, slice_str("a stored script"));
+        put_script(txn, name, slice_str("a stored script"));
     resp_ok(reply);
 }
 

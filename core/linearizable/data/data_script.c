@@ -41,29 +41,6 @@ bool data_script_get(struct data_txn *txn, struct slice name, struct slice *text
     return data_shard_use_scripts(txn) && data_txn_get(txn, script_key(txn, &key, name), text);
 }
 
-void data_script_put(struct data_txn *txn, struct slice name, struct slice text)
-{
-    struct data_row_key key;
-
-    if (data_shard_use_all(txn))
-        data_txn_put(txn, script_key(txn, &key, name), &text, 1);
-}
-
-void data_script_flush(struct data_txn *txn)
-{
-    struct data_row_key key;
-    struct data_row row;
-    uint8_t epoch[8] = {0};
-    struct slice value = slice_of(epoch, sizeof epoch),
-                 all = data_row_space(&key, DATA_SPACE_SCRIPTS);
-
-    /* An unused database stays unwritten. */
-    if (!data_shard_use_all(txn) || !data_txn_seek(txn, all, all, &row))
-        return;
-    store_le64(epoch, load_epoch(txn) + 1);
-    data_txn_put(txn, data_row_space(&key, DATA_SPACE_SCRIPT_EPOCH), &value, 1);
-}
-
 bool data_script_reclaim(struct data_txn *txn, uint32_t most)
 {
     struct data_row_key key, current;

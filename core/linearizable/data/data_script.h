@@ -6,15 +6,11 @@
 
 /* `name` is the SHA-1 in lower-case hex. *text is valid until the next row access. */
 bool data_script_get(struct data_txn *txn, struct slice name, struct slice *text);
-void data_script_put(struct data_txn *txn, struct slice name, struct slice text);
 
 /* The beginning of the row keys of all current scripts. A name follows it. */
 struct slice data_script_prefix(struct data_txn *txn, struct data_row_key *key);
 
-/* Forget all scripts in O(1). data_script_reclaim() deletes their rows. */
-void data_script_flush(struct data_txn *txn);
-
-/* A background step, like data_reclaim_step(). */
+/* A background step, like data_reclaim_step(). It deletes the rows of flushed scripts. */
 bool data_script_reclaim(struct data_txn *txn, uint32_t most);
 
 /* Fail the transaction with this error reply, which must be static. The first failure is kept. */

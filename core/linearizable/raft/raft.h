@@ -153,7 +153,7 @@ int raft_ready(const struct raft *r);
 /* The time that the next entry will have: the later of wall_ms and the previous entry's time. */
 uint64_t raft_entry_time(const struct raft *r);
 
-/* Let the next entry have wall_ms as its time, even if the previous entry's is later. Only for an upgraded leader. */
+/* Let the next entry have wall_ms as its time, even if the previous entry's is later. Only for a leader. */
 void raft_rewind_time(struct raft *r);
 
 /* What a held reply waits for. Tickets of one kind are settled in the order of their issue. */
