@@ -150,7 +150,7 @@ static int print_page(const struct watch *w, const struct shard *s, const struct
     return STATUS_FAILED;
 }
 
-/* Without SHARD, shard 0 answers up to the record of its first split. A node of an earlier release knows no such option. */
+/* Without SHARD, shard 0 answers up to the record of its first split. */
 static void request(const struct watch *w, struct shard *s)
 {
     struct pipeline *p = &s->pipeline;

@@ -166,7 +166,7 @@ static int prepare(struct job *j)
 
     while ((status = request_progress(j)) == WAIT_AGAIN && (status = pause_job(j)) == WAIT_AGAIN)
         continue;
-    /* A node before 0.4.0 turns the order off unless the command names it. */
+    /* A split keeps the order, unless the command names another. */
     if (!names_order(j) && j->split.goal == 0)
         j->options.ordered = j->split.ordered != 0;
     if (status == STATUS_OK)

@@ -132,9 +132,6 @@ static void a_delete_reaches_every_shard_that_can_have_the_key(void **state)
     router = (struct row_router){.source_bits = 3, .target_bits = 1};
     source = 6;
     assert_int_equal(route(deleted), 1);
-    assert_int_equal(routed.row.key.len, 17);
-    router.scopes_deletes = true;
-    assert_int_equal(route(deleted), 1);
     assert_int_equal(routed.row.key.len, 19);
     assert_memory_equal(routed.row.key.data + 17, "\3\6", 2);
 }

@@ -7,7 +7,6 @@
 #include "base/rand.h"
 #include "base/table.h"
 #include "base/varint.h"
-#include "core/protocol.h"
 #include "tools/backup/archive/point_report.h"
 #include "tools/backup/cluster/key_scan.h"
 #include "tools/backup/format/point_gaps.h"
@@ -301,12 +300,7 @@ bool archiver_add_point(struct archiver *w)
 
     if (!load(w) || !archiver_check_cluster(w))
         return false;
-    /* While the cluster can go back to release 0.4.0, that release must be able to read the archive. */
-    s->is_independent |=
-        w->last.format == POINT_FORMAT_INDEPENDENT || w->job->protocol >= PROTOCOL_DATABASE_POINTS;
     progress_start(&w->job->progress, "backup", w->job->quiet);
-    if (!s->is_independent && !key_scan_probe_dcs(w->job))
-        return false;
     uint32_t chains = schedule_round(s);
 
     return chains != 0 ? commit_point(w, chains) : schedule_is_progressing(s);
@@ -314,8 +308,6 @@ bool archiver_add_point(struct archiver *w)
 
 void archiver_report_failure(struct archiver *w, const struct resp_client_conf *node)
 {
-    if (w->job->protocol < PROTOCOL_DATABASE_POINTS)
-        return;
     if (pipeline_open(&w->job->node, node) == 0)
         point_report_state(w->job, w->path, w->every_ms,
                            w->is_foreign ? ARCHIVE_LIST_FOREIGN : ARCHIVE_LIST_FAILED);

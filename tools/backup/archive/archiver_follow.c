@@ -62,7 +62,7 @@ static bool attempt_point(struct follower *f)
 
     node_list_choose(&w->schedule.nodes, f->given, &f->turn, &f->node);
     w->storage.why[0] = '\0';
-    w->job->timeout_ms = w->schedule.is_independent && w->schedule.nodes.count > 1 ? TIMEOUT_MS : 0;
+    w->job->timeout_ms = w->schedule.nodes.count > 1 ? TIMEOUT_MS : 0;
     w->job->status = STATUS_FAILED;
     w->job->failing_since_us = 0;
     bool connected = job_connect(w->job, &f->node.conf), ok = connected && archiver_add_point(w);

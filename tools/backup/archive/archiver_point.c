@@ -90,8 +90,7 @@ static bool begin_point(struct archiver *w, struct point *p)
                         .db0_linearizable = job->db0_linearizable,
                         .has_field_expiry = w->last.has_field_expiry,
                         .users_state = w->last.users_state,
-                        .format = w->schedule.is_independent ? POINT_FORMAT_INDEPENDENT
-                                                             : POINT_FORMAT_JOINT,
+                        .format = POINT_FORMAT_INDEPENDENT,
                         .open_from = w->last.number + 2,
                         .cluster = slice_str(job->cluster)};
     for (uint32_t chain = 0; chain < POINT_CHAINS; chain++)

@@ -2,7 +2,6 @@
 #include "tools/backup/archive/point_report.h"
 
 #include "base/hash.h"
-#include "core/protocol.h"
 
 #include <inttypes.h>
 #include <libgen.h>
@@ -68,8 +67,6 @@ void point_report_state(struct job *job, const char *archive, uint64_t every_ms,
 {
     const struct reply *reply;
 
-    if (job->protocol < PROTOCOL_DATABASE_POINTS)
-        return;
     begin_report(job, archive, 0, every_ms, 2);
     pipeline_number(&job->node, state);
     pipeline_text(&job->node, "-");
@@ -95,12 +92,10 @@ void point_report_send(struct job *job, const char *archive, uint64_t every_ms,
 {
     static bool has_warned;
     struct pipeline *p = &job->node;
-    bool has_times = job->protocol >= PROTOCOL_DATABASE_POINTS;
     const struct reply *reply;
 
-    begin_report(job, archive, point->time_ms, every_ms, has_times ? 2 : 0);
-    if (has_times)
-        add_times(p, point, has_stale_catalog);
+    begin_report(job, archive, point->time_ms, every_ms, 2);
+    add_times(p, point, has_stale_catalog);
     int rc = pipeline_read(p, &reply);
     bool has_failed = rc != 0 || reply->type == REPLY_ERROR;
     struct slice why = rc != 0 ? slice_str(p->client.why) : reply->text;

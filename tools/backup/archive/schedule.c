@@ -122,7 +122,7 @@ void schedule_settle(struct schedule *s, bool committed)
             if (task->copy->full && has_base_beside(s, chain))
                 schedule_cancel(s, SCHEDULE_BESIDE);
         }
-        if (task->is_proposed && (committed || !s->is_independent))
+        if (task->is_proposed && committed)
             drop_copy(s, task);
         task->is_proposed = false;
     }
@@ -148,7 +148,7 @@ bool schedule_close(struct schedule *s)
 
 static bool copies_beside(const struct schedule *s)
 {
-    return s->is_independent && s->interval_us != 0;
+    return s->interval_us != 0;
 }
 
 static struct chain_copy *new_copy(struct schedule *s, uint32_t chain, bool is_beside)
@@ -166,11 +166,8 @@ static struct chain_copy *new_copy(struct schedule *s, uint32_t chain, bool is_b
     c->releases_other = copies_beside(s) && !is_beside && before->base_bytes > 0 &&
                         !s->tasks[chain].other_released && !has_base_beside(s, chain);
     /* An available database 0 may need long to catch up, so a base that it waits for is committed first. */
-    if (is_beside ||
-        (s->is_independent && chain < POINT_SCRIPTS && (chain > 0 || s->job->db0_linearizable)))
+    if (is_beside || (chain < POINT_SCRIPTS && (chain > 0 || s->job->db0_linearizable)))
         c->catch_up_us = schedule_wait_us(s);
-    if (!s->is_independent)
-        chain_copy_packs(c)->id = s->point_id;
     chain_copy_packs(c)->is_unattended = s->interval_us != 0;
     if (!c->is_incremental ||
         buf_append(&c->position, before->position.data, before->position.len) == 0)
@@ -190,7 +187,7 @@ static void start_task(struct schedule *s, struct schedule_task *task, uint64_t 
         return;
     }
     /* Members that were absent at the last point get no time. A run's last point has no successor, so it waits longer. */
-    c->job.skips_absent = s->is_independent;
+    c->job.skips_absent = true;
     c->job.absent_for_us = s->interval_us == 0                       ? s->job->retry_for_us
                            : s->last->chains[c->chain].lacks.len > 0 ? 0
                            : s->stopped_us != 0                      ? s->job->retry_for_us
@@ -276,8 +273,6 @@ static bool awaits_copy(const struct schedule *s)
 
 static bool is_worth_a_point(const struct schedule *s, uint32_t done)
 {
-    if (!s->is_independent)
-        return done == point_chains(s->job->databases);
     for (uint32_t chain = 0; chain < POINT_CHAINS; chain++)
         if (done & 1u << chain &&
             (chain < POINT_SCRIPTS ||

@@ -31,9 +31,8 @@ struct schedule {
     uint64_t stopped_us;  /* if set, each chain gets only one more copy that begins after this */
     int wake_fd;          /* an eventfd */
 
-    bool is_independent; /* the points have POINT_FORMAT_INDEPENDENT */
-    uint64_t point_id;   /* of this round */
-    uint32_t rebased;    /* the last chain that was copied beside */
+    uint64_t point_id; /* of this round */
+    uint32_t rebased;  /* the last chain that was copied beside */
     struct node_list nodes;
     struct schedule_task tasks[SCHEDULE_TASKS];
     struct buf abandoned; /* the IDs of pack sets that no point will commit, 8 bytes each */

@@ -10,7 +10,7 @@ bool backup_users_list(struct job *job, struct buf *text, bool *allowed);
 /* Set the users of job->archive from the cluster. */
 bool backup_users_copy(struct job *job);
 
-/* The same from a node's catalog. `ordered`: the cluster had PROTOCOL_ORDERED_CATALOG, so every user has a register. */
+/* The same from a node's catalog. `ordered`: a majority ordered its changes, so every user has a register. */
 struct catalog;
 bool backup_users_copy_catalog(struct job *job, const struct catalog *catalog, bool ordered);
 

@@ -8,6 +8,7 @@
 #include "base/number.h"
 #include "base/table.h"
 #include "base/text.h"
+#include "core/protocol.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
@@ -220,7 +221,6 @@ static bool take_shards(struct job *job, const struct reply *info)
     return true;
 }
 
-/* A node of an earlier release does not send the names. */
 static bool take_dcs(struct job *job, const struct reply *names)
 {
     if (names->number > LIMIT_DATACENTERS)
@@ -312,8 +312,13 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     job->databases = (uint32_t)databases;
     job->db0_linearizable = reply_at(info, 4)->number != 0;
     job->started_ms = (uint64_t)reply_at(info, 5)->number;
-    job->has_catalog = reply_at(info, 7)->number != 0;
     job->protocol = (uint8_t)reply_at(info, 9)->number;
+    /* The oldest releases do not send their version. */
+    if (info->number <= 9 || (job->protocol != 0 && job->protocol < PROTOCOL_OLDEST))
+        return job_fail(job,
+                        "the cluster of %s speaks a protocol below %u: use the clockwise of its "
+                        "release, or finish its upgrade",
+                        job->node.address, PROTOCOL_OLDEST);
     job->cluster_id = (uint64_t)reply_at(info, 10)->number;
     job->failing_since_us = 0;
     job->connected_us = clock_mono_us();

@@ -72,8 +72,7 @@ struct job {
     uint64_t cluster_id; /* tells clusters of one name apart; 0: unknown */
     uint32_t partitions, databases;
     bool db0_linearizable;
-    bool has_catalog; /* its scripts belong to no database */
-    uint8_t protocol; /* that all members speak; 0 if the node is too old to say */
+    uint8_t protocol; /* that all members speak; 0: unknown */
     uint8_t shard_bits[LIMIT_DATABASES];
     uint64_t started_ms; /* by the node's clock */
     uint32_t dcs;        /* the node's own data centre is number 0 */

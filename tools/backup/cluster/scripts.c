@@ -134,7 +134,7 @@ static bool write_file(struct job *job, const struct catalog *catalog, uint64_t 
 bool scripts_copy(struct job *job, uint64_t *digest)
 {
     *digest = 0;
-    return !job->has_catalog || write_file(job, NULL, digest);
+    return write_file(job, NULL, digest);
 }
 
 bool scripts_digest(struct job *job, uint64_t *digest)
@@ -143,7 +143,7 @@ bool scripts_digest(struct job *job, uint64_t *digest)
 
     *digest = 0;
     do {
-        if (job->has_catalog && !copy_page(job, NULL, &cursor, digest))
+        if (!copy_page(job, NULL, &cursor, digest))
             return false;
     } while (cursor != 0);
     return true;
@@ -172,9 +172,9 @@ static bool load_block(struct job *job, struct slice records)
             continue;
         if (r.type == ARCHIVE_SCRIPTS_FLUSHED)
             job->flushed_scripts |= 1u << r.body.data[0];
-        else if (job->has_catalog && r.type == ARCHIVE_LIBRARY)
+        else if (r.type == ARCHIVE_LIBRARY)
             queue_script(job, "LIBRARY", r.body);
-        else if (job->has_catalog)
+        else
             queue_script(job, r.type == ARCHIVE_SCRIPT_LOADED ? "LOADED" : "CACHED", r.body);
     }
     while (job->node.pending > 0) {
@@ -194,11 +194,6 @@ bool scripts_load(struct job *job)
 
     if (file == NULL)
         return true;
-    if (!job->has_catalog)
-        job_warn(
-            job,
-            "the backup's scripts and functions are not restored, because the cluster's upgrade to "
-            "release 0.3.0 is not complete: load them again with SCRIPT LOAD and FUNCTION LOAD");
     bool ok = job_archive_ok(job, archive_read_begin(&stream, &job->archive, file));
 
     while (ok && (ok = job_archive_ok(job, archive_read(&stream, &records))) && records.len > 0)
@@ -209,8 +204,7 @@ bool scripts_load(struct job *job)
 
 bool scripts_queue_row(struct job *job, const struct data_effect *record)
 {
-    if (!job->has_catalog || record->kind != DATA_EFFECT_PUT ||
-        record->row.value.len > CATALOG_TEXT_MAX)
+    if (record->kind != DATA_EFFECT_PUT || record->row.value.len > CATALOG_TEXT_MAX)
         return false;
     queue_script(job, "ROW", record->row.value);
     return true;
@@ -220,8 +214,6 @@ bool scripts_commit(struct job *job)
 {
     const struct reply *reply;
 
-    if (!job->has_catalog)
-        return true;
     do {
         begin_command(job, "CW.RESTORE", 1);
         pipeline_text(&job->node, "SYNC");

@@ -68,8 +68,7 @@ bool watermark_await(struct job *job, enum watermark_direction direction, uint64
     const struct reply *status;
 
     *confirmed = 0;
-    /* The catalog came with the same protocol version. */
-    while (job->has_catalog && *confirmed != wanted) {
+    while (*confirmed != wanted) {
         if (goal_ms != 0)
             usleep(POLL_US);
         pipeline_command(

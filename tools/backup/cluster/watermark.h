@@ -1,5 +1,5 @@
 /* Waits until the writes of an available database 0 have crossed between data centres, by the "losses" in the cluster's
- * status. Those need protocol 7 and the permission for CW.CLUSTER, and stand still while a sending node is down. So callers
+ * status. Those need the permission for CW.CLUSTER, and stand still while a sending node is down. So callers
  * must be able to do without. */
 #ifndef CLOCKWISE_TOOLS_BACKUP_CLUSTER_WATERMARK_H
 #define CLOCKWISE_TOOLS_BACKUP_CLUSTER_WATERMARK_H

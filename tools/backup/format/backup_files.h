@@ -8,7 +8,7 @@
 #include "tools/backup/format/pack.h"
 #include "tools/backup/format/user_list.h"
 
-/* A backup has the oldest format that can hold it, so that older tools read it if they can. */
+/* A backup has the oldest format that can hold it. */
 #define ARCHIVE_VERSION        1
 #define ARCHIVE_VERSION_SHARDS 2
 #define ARCHIVE_VERSION_FIELDS 3 /* a hash field has an expiry */
@@ -79,7 +79,6 @@ struct archive {
     bool db0_linearizable;
     bool partial; /* acknowledged writes may be missing */
     bool has_field_expiry;
-    bool has_large_collections; /* known once the files have been read */
     uint32_t count;
     struct archive_file *files; /* the shards of a database follow each other, in their order */
 

@@ -221,7 +221,6 @@ static bool check_objects(struct archive_stream *s, struct slice records)
             if (!member_record_decode(object.body, &members))
                 return fail_block(s, "is malformed");
             s->file.keys += (members.flags & MEMBER_RECORD_COUNTS) != 0;
-            s->archive->has_large_collections = true;
             continue;
         }
         s->file.keys++;

@@ -12,7 +12,7 @@ enum { POINT_SCRIPTS = LIMIT_DATABASES, POINT_USERS, POINT_CHAINS };
 
 #define POINT_ALL_CHAINS ((1u << POINT_CHAINS) - 1)
 
-/* In format 1, which release 0.4.0 reads, all chains of a point are copied together. */
+/* In format 1, which is only read, all chains of a point were copied together. */
 enum { POINT_FORMAT_JOINT = 1, POINT_FORMAT_INDEPENDENT = 2 };
 
 struct point_chain {

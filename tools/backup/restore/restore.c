@@ -130,15 +130,6 @@ static bool match_databases(struct plan *plan)
 {
     const struct archive *a = &job.archive;
 
-    /* The catalog came with the same protocol version. */
-    if (a->has_field_expiry && !job.has_catalog)
-        return job_fail(&job, "the backup has hash fields with TTLs, which need protocol 7 on "
-                              "every member: finish the upgrade");
-    if (a->has_large_collections && restores_objects() && job.protocol < PROTOCOL_PAGED_COLLECTIONS)
-        return job_fail(&job,
-                        "the backup has large collections in database 0, which need protocol %d on "
-                        "every member: finish the upgrade",
-                        PROTOCOL_PAGED_COLLECTIONS);
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
         plan->sources[database].database = database;
         if (job.only == 0 ? !check_counterpart(database)
@@ -294,7 +285,7 @@ static bool select_point(struct plan *plan, const struct resp_client_conf *node)
 }
 
 /* Fails if an option has asked for users that cannot be restored. Writes nothing. */
-static bool check_users(bool had_keys, bool has_catalog)
+static bool check_users(bool had_keys)
 {
     bool required = users_only || users.deletes_others;
 
@@ -303,8 +294,6 @@ static bool check_users(bool had_keys, bool has_catalog)
     backup_users_warn(&job);
     if (job.archive.users.count == 0)
         users.skip = RESTORE_USERS_ABSENT;
-    else if (!has_catalog)
-        users.skip = RESTORE_USERS_NO_CATALOG;
     else if (had_keys && !required)
         users.skip = RESTORE_USERS_IN_SERVICE;
     if (!restore_users_check(&users))
@@ -313,9 +302,7 @@ static bool check_users(bool had_keys, bool has_catalog)
         return true;
     return job_fail(&job, "cannot restore the users: %s",
                     users.skip == RESTORE_USERS_ABSENT ? "the backup has none"
-                    : users.skip == RESTORE_USERS_DENIED
-                        ? "log in as a user with +acl|setuser"
-                        : "finish the cluster's upgrade to release 0.3.0 first");
+                                                       : "log in as a user with +acl|setuser");
 }
 
 static bool needs_loading(const struct plan *plan, uint32_t database)
@@ -475,8 +462,7 @@ static bool restore_all(const struct subcommand_call *call)
     struct plan *plan = &the_plan;
 
     if (!select_point(plan, &call->node) || !make_plan(plan) ||
-        !check_users(plan->run & RESTORE_RUN_REPLACES && plan->run & RESTORE_RUN_ORDINARY,
-                     job.has_catalog) ||
+        !check_users(plan->run & RESTORE_RUN_REPLACES && plan->run & RESTORE_RUN_ORDINARY) ||
         !confirm_plan(plan))
         return job_fail(&job, "nothing was written");
     bool loaded = carry_out(plan);
@@ -504,7 +490,7 @@ static bool restore_only_users(const struct subcommand_call *call)
     if (!recovery_select(&recovery, at_time, 1u << POINT_USERS))
         return job_fail(&job, "nothing was written");
     job.conf = &call->node;
-    if (!job_open(&job, &job.node) || !check_users(false, true))
+    if (!job_open(&job, &job.node) || !check_users(false))
         return job_fail(&job, "nothing was written");
     return finish_users(restore_users_apply_others(&users));
 }

@@ -275,7 +275,7 @@ static bool send_block(struct loader *l, struct lane *lane)
             continue;
         }
         /* In an archive, a later record of the key would not end it as a large collection. */
-        if (l->job->protocol >= PROTOCOL_PAGED_COLLECTIONS && l->job->archive.packs == NULL &&
+        if (l->job->archive.packs == NULL &&
             restore_members_send_inline(&l->members, &lane->node, &object))
             continue;
         for (int64_t part = 0; object.body.len > 0; part++)

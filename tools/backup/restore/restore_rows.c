@@ -17,7 +17,6 @@
 #define WINDOW_LEAST  (8 * LOAD_BYTES)
 #define REQUESTS_MOST (JOB_WINDOW_MOST / LOAD_BYTES)
 #define CHECK_BYTES   ((size_t)512 << 10) /* a step of the check counts as so many */
-#define ALL_SHARDS    LIMIT_SHARDS
 #define RESTARTS      10
 
 struct target {
@@ -356,14 +355,13 @@ static bool read_file(struct loader *l, const struct archive_file *file, bool se
     return ok;
 }
 
-static bool read_files(struct loader *l, uint32_t shard, bool sends)
+static bool read_files(struct loader *l, bool sends)
 {
     const struct restore_source *source = l->source;
 
     job_expect_database(l->job, source->files[0].database);
     for (uint32_t i = 0; !l->refused && i < source->count; i++)
-        if ((shard == ALL_SHARDS || source->files[i].part == shard) &&
-            !read_file(l, &source->files[i], sends))
+        if (!read_file(l, &source->files[i], sends))
             return false;
     return true;
 }
@@ -375,31 +373,23 @@ static bool prepare_router(struct loader *l)
 
     source->router.source_bits = source->files[0].shard_bits;
     source->router.target_bits = l->job->shard_bits[source->database];
-    source->router.scopes_deletes = l->job->protocol >= PROTOCOL_RESTORE_STATE;
     if (source->has_learned || source->router.source_bits == source->router.target_bits)
         return true;
-    source->has_learned = read_files(l, ALL_SHARDS, false);
+    source->has_learned = read_files(l, false);
     /* That may have taken longer than client_idle. */
     pipeline_close(&l->job->node);
     return source->has_learned && job_open(l->job, &l->job->node);
 }
 
-/* The files' own order fetches each pack of an archive once. But an older cluster must get the shards that it merges one
- * after the other, because a shard's files may delete the keys that a split has moved to a later shard. */
+/* The files' own order fetches each pack of an archive once. */
 static bool send_files(struct loader *l)
 {
-    const struct row_router *router = &l->source->router;
     int64_t ignored;
 
     if (l->source->count == 0)
         return true;
-    bool ok = prepare_router(l);
+    bool ok = prepare_router(l) && read_files(l, true);
 
-    if (router->scopes_deletes || router->target_bits >= router->source_bits)
-        ok = ok && read_files(l, ALL_SHARDS, true);
-    else
-        for (uint32_t i = 0; ok && i < l->source->totals.shards; i++)
-            ok = read_files(l, i, true);
     for (uint32_t i = 0; i < l->shards; i++) {
         ok = ok && send_records(l, i);
         buf_free(&l->targets[i].records);

@@ -12,7 +12,6 @@ enum restore_users_skip {
     RESTORE_USERS_ABSENT,     /* the backup has none */
     RESTORE_USERS_UNWANTED,   /* --skip-users */
     RESTORE_USERS_IN_SERVICE, /* the cluster has keys, so its users may be newer than the backup's */
-    RESTORE_USERS_NO_CATALOG, /* a change would reach only one node */
     RESTORE_USERS_DENIED      /* the operator may not run ACL SETUSER */
 };
 

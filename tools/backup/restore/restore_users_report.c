@@ -236,11 +236,6 @@ static const char *report_skipped(const struct restore_users *r)
         if (!report_in_service(r))
             return "the cluster has those of the backup already";
         break;
-    case RESTORE_USERS_NO_CATALOG:
-        job_warn(r->job, "the users are left out, because the cluster's upgrade to release 0.3.0 "
-                         "is not complete. Finish it, and then run:");
-        print_command(r, NULL, false);
-        break;
     case RESTORE_USERS_DENIED:
         job_warn(r->job,
                  "the users are left out, because user %s may not run ACL SETUSER. To restore only "

@@ -88,7 +88,7 @@ static int route_head(struct row_router *r, uint32_t source, struct data_effect 
         *route = (struct row_route){source % (1u << r->target_bits), 1u << r->source_bits};
         if (record->row.key.len != 1 + sizeof(struct hash128))
             return -ERR_FORMAT;
-        if (r->scopes_deletes && r->target_bits < r->source_bits) {
+        if (r->target_bits < r->source_bits) {
             r->key.len = 0;
             data_row_add_bytes(&r->key, record->row.key);
             record->row.key = data_row_add_number(&r->key, r->source_bits << 8 | source, 2);

@@ -11,10 +11,9 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
 
-/* Set the first three fields before routing, and leave the others 0. */
+/* Set the first two fields before routing, and leave the others 0. */
 struct row_router {
     uint32_t source_bits, target_bits;
-    bool scopes_deletes; /* the cluster speaks PROTOCOL_RESTORE_STATE */
 
     /* Private. */
     uint64_t last_generation;

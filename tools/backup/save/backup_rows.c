@@ -48,7 +48,6 @@ struct request {
     uint32_t shard;
     int64_t id, page;
     uint64_t sent_us;
-    uint32_t reconnects;
 };
 
 struct copy {
@@ -56,7 +55,6 @@ struct copy {
     const char *label;
     uint32_t database, bits, count;
     int64_t cut_id;
-    bool resumes; /* the leaders repeat lost pages */
     uint64_t keys_before, empty_bytes;
     unsigned failed_cuts;
     bool refused; /* a request has failed since the last pause */
@@ -129,9 +127,9 @@ static void request_page(struct copy *c, uint32_t index, bool last)
     ASSERT(c->sent - c->taken < WINDOW_MOST);
     s->requested_us = clock_mono_us();
     c->window[c->sent++ % WINDOW_MOST] =
-        (struct request){index, s->id, s->requested, s->requested_us, c->job->reconnects};
+        (struct request){index, s->id, s->requested, s->requested_us};
     job_begin_command(c->job, "CW.BACKUP", c->database, index,
-                      (c->count > 1 ? 4u : 2u) + (c->marks != NULL) + (c->resumes ? 2 : 0));
+                      (c->count > 1 ? 6u : 4u) + (c->marks != NULL));
     pipeline_number(node, s->id);
     pipeline_number(node, s->requested++);
     if (c->count > 1) {
@@ -143,10 +141,8 @@ static void request_page(struct copy *c, uint32_t index, bool last)
     }
     if (c->marks != NULL)
         pipeline_text(node, "MARK");
-    if (c->resumes) {
-        pipeline_text(node, "KEEP");
-        pipeline_number(node, s->page);
-    }
+    pipeline_text(node, "KEEP");
+    pipeline_number(node, s->page);
 }
 
 bool backup_rows_take_mark(const struct reply *reply, struct backup_mark *mark)
@@ -180,7 +176,7 @@ static bool take_refusal(struct copy *c, uint32_t index, const struct reply *rep
     struct shard *s = &c->shards[index];
 
     /* These two come from the leader's backup itself. After any other error, only the request or its reply may be lost. */
-    bool starts_again = s->page > 0 && (!c->resumes || reply_is_error(reply, "TRYAGAIN the ") ||
+    bool starts_again = s->page > 0 && (reply_is_error(reply, "TRYAGAIN the ") ||
                                         reply_is_error(reply, "TRYAGAIN clients "));
 
     s->restarts += starts_again;
@@ -204,11 +200,8 @@ static const struct reply *refusal_of(const char *text, struct reply *out)
 }
 
 /* A late copy of the request for page 0 may have started another run, whose pages do not fit those that the tool has. */
-static bool is_same_run(const struct copy *c, struct shard *s, const struct request *request,
-                        const struct reply *page)
+static bool is_same_run(const struct copy *c, struct shard *s, const struct reply *page)
 {
-    if (!c->resumes)
-        return request->reconnects == c->job->reconnects;
     int64_t run = reply_at(page, c->marks != NULL ? 8 : 6)->number;
 
     if (s->page == 0)
@@ -241,7 +234,7 @@ static bool take_page(struct copy *c)
         return true;
     if (reply->type == REPLY_ERROR)
         return take_refusal(c, request.shard, reply);
-    if (!is_same_run(c, s, &request, reply))
+    if (!is_same_run(c, s, reply))
         return take_refusal(
             c, request.shard,
             refusal_of("TRYAGAIN the connection has lost a page", &(struct reply){0}));
@@ -429,7 +422,6 @@ static enum outcome try_database(struct job *job, uint32_t database, struct back
                      .bits = bits,
                      .count = 1u << bits,
                      .marks = marks,
-                     .resumes = job->protocol >= PROTOCOL_RESUMED_BACKUPS,
                      .cut_id = new_id(),
                      .keys_before = job->progress.keys,
                      .shards = calloc(1u << bits, sizeof *c.shards)};

@@ -4,7 +4,6 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "core/protocol.h"
 #include "store/fs/catalog_file.h"
 #include "store/fs/file.h"
 #include "store/offline/offline_vnodes.h"
@@ -13,6 +12,9 @@
 #include "tools/backup/save/backup_objects.h"
 
 #include <stdio.h>
+
+/* A directory of an earlier protocol stores only the users that commands have changed. */
+#define ORDERED_USERS_SINCE 8
 
 bool data_dir_begin(struct job *job, struct data_dir *dir)
 {
@@ -111,8 +113,7 @@ static bool copy_catalog(struct job *job, const struct data_dir *dir)
     if (err != 0 && err != -ERR_CORRUPT && err != -ERR_NOTFOUND)
         ok = ok && job_archive_ok(job, archive_set_users(&job->archive, ARCHIVE_USERS_DAMAGED));
     else
-        ok = ok &&
-             backup_users_copy_catalog(job, catalog, dir->protocol >= PROTOCOL_ORDERED_CATALOG);
+        ok = ok && backup_users_copy_catalog(job, catalog, dir->protocol >= ORDERED_USERS_SINCE);
     catalog_free(catalog);
     return ok;
 }

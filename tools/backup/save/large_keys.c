@@ -389,8 +389,7 @@ static bool read_batch(struct reader *r, const struct note *end)
     for (const struct note *n = r->batch; n < r->batch + r->batch_len; n++)
         if (count == 0 || position_compare(&n->position, &n[-1].position) != 0)
             ranges[count++] = (struct position_range){n->position, n->position};
-    bool ok = r->scan == NULL || r->job->protocol < PROTOCOL_SMALL_PAGES ||
-              key_scan_again(r->scan, ranges, count, keep_if_small, r, &member);
+    bool ok = r->scan == NULL || key_scan_again(r->scan, ranges, count, keep_if_small, r, &member);
 
     for (size_t i = 0; member >= 0 && i < r->batch_len; i++)
         key_scan_request(r->job, BACKUP_TREE, 0, (uint16_t)member, &r->batch[i].position,
