@@ -43,7 +43,6 @@ static void read_ring(struct antientropyd *a)
     a->view = fresh;
     if (other)
         ring_index_build(&a->view, a->view.n, &a->index);
-    tls_context_raise_protocol(a->tls, a->view.protocol_min);
     peers_set_view(a->peers, &a->view);
     if (datacenters_view(a) != 0)
         give_up("ring view", -ERR_NOMEM, "cannot allocate the table of remote sync times");
@@ -138,8 +137,8 @@ static int read_tls(struct antientropyd *a, struct tls_context **out, char why[T
                             .secret = a->conf.cluster.secret,
                             .alternate = a->conf.cluster.secret_alternate,
                             .accepts_plain = a->conf.security.tls_plaintext != CONF_PLAINTEXT_NONE,
-                            .connects_plain = a->conf.security.tls_plaintext == CONF_PLAINTEXT_BOTH,
-                            .protocol = conf_protocol(&a->conf)};
+                            .connects_plain =
+                                a->conf.security.tls_plaintext == CONF_PLAINTEXT_BOTH};
 
     *out = NULL;
     return a->conf.security.tls_cluster
@@ -160,7 +159,6 @@ static bool on_reload(void *arg, char why[CHILD_WHY])
     datacenters_reload(a);
     if (read_tls(a, &tls, why) != 0)
         return false;
-    tls_context_raise_protocol(tls, a->view.protocol_min);
     peers_set_tls(a->peers, tls);
     tls_context_free(a->tls);
     a->tls = tls;

@@ -275,9 +275,6 @@ static int verify(const struct peer *p, const struct repair_HELLO *h)
         return 0;
     if (!proves(p, h, s->conf.secret) && !proves(p, h, s->conf.alternate))
         return refuse(p, -ERR_DENIED, WIRE_WHY_SECRET);
-    /* The proof covers the peer's protocol range, so a relay cannot make the peer look older. */
-    if (wire_downgraded(&p->wire, protocol_common(s->conf.protocol, protocol_unpack(h->protocol))))
-        return refuse(p, -ERR_DENIED, WIRE_WHY_DOWNGRADE);
     return 0;
 }
 

@@ -110,7 +110,7 @@ struct conf {
     char cluster_address[CONF_HOST]; /* the one of listen that has the ports for other nodes */
     struct conf_hosts http_listen;   /* node.http_bind, resolved; only the supervisor fills it */
     uint32_t
-        auto_workers; /* what workers = auto means without the limit of early releases; 0: workers is set */
+        auto_workers; /* what workers = auto means if the ports leave room; 0: workers is set */
     uint32_t prefix_count;
     struct conf_prefix prefix[CONF_PREFIXES]; /* longest prefix first */
     uint8_t q_bits;                           /* partitions == 1 << q_bits */
@@ -146,7 +146,7 @@ int conf_listen_on(struct conf *c, const struct conf_hosts *listen,
 /* The protocol versions that the configuration allows. The cluster may have a higher minimum: see struct ring_view. */
 struct protocol_range conf_protocol(const struct conf *c);
 
-/* Let workers = auto exceed the limit of early releases, unless other keys forbid that. */
+/* Let workers = auto exceed LIMIT_WORKERS_OLD, unless the configured ports leave no room. */
 void conf_use_all_cpus(struct conf *c);
 
 /* If no key asks for a replica port, it is 0 after loading, and the supervisor decides. */
@@ -167,6 +167,9 @@ const char *conf_announced(const struct conf *c);
 /* Append the configuration to out as canonical INI, with secrets masked. 0 or -ERR_NOMEM. */
 struct buf;
 int conf_print_masked(const struct conf *c, struct buf *out);
+
+/* The same with the secrets. */
+int conf_print(const struct conf *c, struct buf *out);
 
 /* Write a configuration as canonical INI, mode 0600, to a temporary name beside path, then rename it
  * into place. 0 or -ERR_IO or -ERR_DISKFULL. Blocks. */

@@ -37,13 +37,10 @@ static int blame_key(unsigned *blame, unsigned key, char reason[CONF_ERROR], con
 static void resolve_cpus(struct conf *c)
 {
     uint64_t quota = cgroup_cpu_limit(""), usable = cpus_usable();
-    /* An upgrade must not give a node more workers than the nodes that are upgraded later accept. */
-    uint64_t most =
-        c->cluster.protocol_min < PROTOCOL_MANY_WORKERS ? LIMIT_WORKERS_OLD : LIMIT_WORKERS;
 
     if (c->node.workers == 0) {
         c->auto_workers = (uint32_t)clamp_u64(quota < usable ? quota : usable, 1, LIMIT_WORKERS);
-        c->node.workers = (uint32_t)clamp_u64(c->auto_workers, 1, most);
+        c->node.workers = (uint32_t)clamp_u64(c->auto_workers, 1, LIMIT_WORKERS_OLD);
     }
     if (quota < usable && c->line[CONF_node_cpu_pin] == 0)
         c->node.cpu_pin = false;
@@ -156,7 +153,7 @@ void conf_use_all_cpus(struct conf *c)
     char reason[CONF_ERROR];
     unsigned blame = 0;
 
-    if (c->cluster.protocol_min != 0 || c->auto_workers <= before)
+    if (c->auto_workers <= before)
         return;
     c->node.workers = c->auto_workers;
     if (conf_check(c, &blame, reason) != 0)

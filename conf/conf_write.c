@@ -49,6 +49,11 @@ static int print_all(const struct conf *loaded, bool masked, struct buf *out)
     return rc;
 }
 
+int conf_print(const struct conf *c, struct buf *out)
+{
+    return print_all(c, false, out);
+}
+
 int conf_print_masked(const struct conf *c, struct buf *out)
 {
     return print_all(c, true, out);
@@ -62,7 +67,7 @@ int conf_write_effective(const struct conf *c, const char *path)
     int fd = -1;
 
     if (rc == 0)
-        rc = print_all(c, false, &text);
+        rc = conf_print(c, &text);
     if (rc != 0)
         goto out;
     if ((size_t)snprintf(temporary, sizeof temporary, "%s.%d.tmp", path, (int)getpid()) >=

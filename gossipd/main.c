@@ -8,6 +8,7 @@
 #include "gossipd/admin/admin.h"
 #include "gossipd/node/admission.h"
 #include "gossipd/node/data_loss_host.h"
+#include "gossipd/node/migrate.h"
 #include "gossipd/node/split.h"
 #include "gossipd/node/superseded.h"
 #include "ipc/sockaddr.h"
@@ -110,17 +111,10 @@ static void host_refused(void *arg, const char *text)
 
 static void on_step(void *arg);
 
-static bool is_about_users(const struct gossipd *g, const struct gossip *m)
+static bool is_about_users(const struct gossip *m)
 {
-    return g->members.row[0].m.protocol >= PROTOCOL_USERS_COPY &&
-           (m->kind == GOSSIP_USERS_QUERY || m->kind == GOSSIP_USERS_VERSION ||
-            m->kind == GOSSIP_USERS_REQUEST || m->kind == GOSSIP_USERS_PAGE);
-}
-
-static bool is_about_failovers(const struct gossipd *g, const struct gossip *m)
-{
-    return g->members.row[0].m.protocol >= PROTOCOL_FAILOVER_CHECK &&
-           (m->kind == GOSSIP_FAILOVER_QUERY || m->kind == GOSSIP_FAILOVER_ANSWER);
+    return m->kind == GOSSIP_USERS_QUERY || m->kind == GOSSIP_USERS_VERSION ||
+           m->kind == GOSSIP_USERS_REQUEST || m->kind == GOSSIP_USERS_PAGE;
 }
 
 static int take_users(struct gossipd *g, const struct node_id *sender,
@@ -170,12 +164,12 @@ int gossipd_take(struct gossipd *g, const struct node_id *sender,
             rc = gates_receive(g, sender, &m.u.GATES);
         else if (rc == 0 && m.kind == GOSSIP_HEARTBEAT)
             rc = degraded_host_receive(g, sender, &m.u.HEARTBEAT);
-        else if (rc == 0 && is_about_failovers(g, &m))
+        else if (rc == 0 && (m.kind == GOSSIP_FAILOVER_QUERY || m.kind == GOSSIP_FAILOVER_ANSWER))
             rc = failover_host_receive(g, sender, &m);
         else if (rc == 0 && m.kind == GOSSIP_STARTS &&
                  g->members.upgrade.allowed >= PROTOCOL_STARTS)
             start_host_receive(g, sender, from, &m.u.STARTS);
-        else if (rc == 0 && is_about_users(g, &m))
+        else if (rc == 0 && is_about_users(&m))
             rc = take_users(g, sender, from, &m);
         else if (rc == 0 && (m.kind == GOSSIP_RECOVER || m.kind == GOSSIP_DELETE_SUPERSEDED))
             take_order(g, sender, &m);
@@ -530,8 +524,8 @@ static int load_tls(struct gossipd *g, char why[TLS_WHY])
                             .secret = g->conf.cluster.secret,
                             .alternate = g->conf.cluster.secret_alternate,
                             .accepts_plain = g->conf.security.tls_plaintext != CONF_PLAINTEXT_NONE,
-                            .connects_plain = g->conf.security.tls_plaintext == CONF_PLAINTEXT_BOTH,
-                            .protocol = conf_protocol(&g->conf)};
+                            .connects_plain =
+                                g->conf.security.tls_plaintext == CONF_PLAINTEXT_BOTH};
     struct tls_context *fresh = NULL;
     int rc = g->conf.security.tls_cluster
                  ? tls_context_from_copies(&fresh, &conf, g->conf.node.runtime_dir, why)
@@ -539,7 +533,6 @@ static int load_tls(struct gossipd *g, char why[TLS_WHY])
 
     if (rc != 0)
         return rc;
-    tls_context_raise_protocol(fresh, member_protocol_min(&g->members));
     stream_set_tls(g->streams, fresh);
     tls_context_free(g->tls);
     g->tls = fresh;
@@ -579,6 +572,8 @@ int main(int argc, char **argv)
     struct gossipd *g = &the_gossipd;
     char error[CONF_ERROR];
 
+    if (argc == 4 && strcmp(argv[1], "--migrate") == 0)
+        return migrate_main(argv[2], (int)strtol(argv[3], NULL, 10));
     child_start(&g->child, "gossipd", false, argc, argv);
     if (conf_load(&g->conf, g->child.config, error) != 0)
         give_up("configuration", -ERR_INVAL, error);

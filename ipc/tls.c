@@ -26,7 +26,7 @@ static const unsigned char binding_alpn[] = "\x11"
 #define BINDING_ALPN_BYTES (sizeof binding_alpn - 1)
 
 struct binding {
-    bool offered, required;
+    bool offered;
     uint8_t key[MAC_BYTES];       /* derived from the cluster secret */
     uint8_t alternate[MAC_BYTES]; /* from the alternate secret; without one, the same as `key` */
 };
@@ -40,7 +40,7 @@ struct tls_context {
 struct tls {
     SSL *ssl;
     struct binding binding; /* a copy: a reload may free the context during the handshake */
-    bool proof_sent, bound;
+    bool proof_sent;
 };
 
 /* ---- reasons ---- */
@@ -161,19 +161,11 @@ static int select_binding(SSL *ssl, const unsigned char **out, unsigned char *ou
     return SSL_TLSEXT_ERR_OK;
 }
 
-void tls_context_raise_protocol(struct tls_context *c, uint8_t oldest)
-{
-    if (c != NULL && oldest >= PROTOCOL_TLS_BINDING)
-        c->binding.required = true;
-}
-
 static int offer_binding(struct tls_context *c, const struct tls_conf *conf, char why[TLS_WHY])
 {
-    if (conf->secret == NULL || conf->secret[0] == 0 ||
-        conf->protocol.newest < PROTOCOL_TLS_BINDING)
+    if (conf->secret == NULL || conf->secret[0] == 0)
         return 0;
     c->binding.offered = true;
-    tls_context_raise_protocol(c, conf->protocol.oldest);
     mac_compute(slice_str(conf->secret), slice_str(BINDING_LABEL), c->binding.key);
     bool has_alternate = conf->alternate != NULL && conf->alternate[0] != 0;
 
@@ -549,7 +541,6 @@ static int exchange_proofs(struct tls *t, uint32_t *events, char why[TLS_WHY])
         !(mac_equal(got, expected, MAC_BYTES) || mac_equal(got, alternate, MAC_BYTES)))
         return deny(why, "the peer has a different cluster secret, or a proxy terminates TLS "
                          "between the nodes");
-    t->bound = true;
     return 0;
 }
 
@@ -569,15 +560,8 @@ int tls_handshake(struct tls *t, uint32_t *events, char why[TLS_WHY])
     SSL_get0_alpn_selected(t->ssl, &agreed, &agreed_len);
     if (agreed_len > 0)
         return exchange_proofs(t, events, why);
-    if (t->binding.required)
-        return deny(why, "protocol_min requires TLS channel binding, but the peer offers none: it "
-                         "speaks an older protocol, has no secret, or is behind a TLS proxy");
-    return 0;
-}
-
-bool tls_binding_declined(const struct tls *t)
-{
-    return t->binding.offered && !t->bound;
+    return deny(why, "this node requires TLS channel binding, but the peer offers none: it has no "
+                     "secret, or a proxy terminates TLS between the nodes");
 }
 
 /* What recv() or send() would have said. Without renegotiation TLS reads without having to write

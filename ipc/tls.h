@@ -5,15 +5,13 @@
  * Nodes speak TLS 1.3. Client connections may also use TLS 1.2, with ECDHE and an AEAD cipher. There is no
  * renegotiation, resumption or early data: nothing of one connection is good for another.
  *
- * Channel binding. Between nodes that speak protocol 3 and have a cluster secret, the handshake has one
+ * Channel binding. Between nodes that have a cluster secret, the handshake has one
  * more step. The nodes agree on it by ALPN (RFC 7301). Each then sends one record: an HMAC, keyed by the
  * secret, over its side and the connection's exporter value (RFC 8446, section 7.5). A relay that holds a
  * valid certificate but not the secret has two connections with different exporter values, so it cannot
  * pass the proofs on. */
 #ifndef CLOCKWISE_IPC_TLS_H
 #define CLOCKWISE_IPC_TLS_H
-
-#include "core/protocol.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -46,11 +44,9 @@ struct tls_conf {
     enum tls_role role;
     bool allows_1_2;                    /* never between nodes */
     bool accepts_plain, connects_plain; /* see tls_context_allows_plain() */
-    /* Between nodes. With a secret, channel binding is offered if the range includes
-     * PROTOCOL_TLS_BINDING, and required if the range has no older version. */
+    /* Between nodes. With a secret, channel binding is required. */
     const char *secret;    /* may be NULL */
     const char *alternate; /* a second secret whose proof is accepted; may be NULL or empty */
-    struct protocol_range protocol;
 };
 
 struct tls_context;
@@ -81,9 +77,6 @@ struct tls_validity {
 int tls_verify_files(const struct tls_conf *conf, struct tls_validity out[TLS_CERTIFICATES],
                      char why[TLS_WHY]);
 
-/* From now on every peer speaks at least this version of the node protocol. NULL is fine. */
-void tls_context_raise_protocol(struct tls_context *c, uint8_t oldest);
-
 /* While a cluster turns TLS on or off: may a peer connect without it (`called`), or do we connect without it? */
 bool tls_context_allows_plain(const struct tls_context *c, bool called);
 
@@ -104,10 +97,6 @@ void tls_free(struct tls *t);
 /* One step of the handshake. 0: done. -ERR_AGAIN: when *events (EPOLLIN or EPOLLOUT) is due. Else it
  * has failed, with a reason. */
 int tls_handshake(struct tls *t, uint32_t *events, char why[TLS_WHY]);
-
-/* After the handshake: true if this side offered channel binding and the peer did not. If the peer then
- * proves that it speaks PROTOCOL_TLS_BINDING, a relay has removed the offer. */
-bool tls_binding_declined(const struct tls *t);
 
 /* After the handshake: as recv() and send() with MSG_DONTWAIT, errno included. room must be at least
  * TLS_RECORD, so that nothing stays behind where epoll cannot see it. A send that was not taken

@@ -52,15 +52,6 @@ int wire_handshake(struct wire *w, uint32_t *events, char why[TLS_WHY]);
 #define WIRE_WHY_SECRET    "it has a different cluster secret"
 #define WIRE_WHY_HUNG_UP                                                                           \
     "it disconnected during authentication; check that both nodes have the same secret"
-#define WIRE_WHY_DOWNGRADE                                                                         \
-    "TLS channel binding was removed: a proxy terminates TLS between the nodes"
-
-/* Call this with the protocol version that the peer has proved to speak. True if a relay has removed the
- * offer of TLS channel binding; close the connection then. */
-static inline bool wire_downgraded(const struct wire *w, uint8_t protocol)
-{
-    return w->tls != NULL && protocol >= PROTOCOL_TLS_BINDING && tls_binding_declined(w->tls);
-}
 
 /* As recv() and send() with MSG_DONTWAIT and MSG_NOSIGNAL. room must be at least TLS_RECORD. A short
  * send means that the socket takes no more just now. */

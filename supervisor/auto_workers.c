@@ -5,8 +5,6 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "conf/cgroup.h"
-#include "ipc/msg_codec.h"
-#include "store/fs/ring_file.h"
 #include "supervisor/descriptors.h"
 #include "supervisor/runtime_space.h"
 
@@ -15,34 +13,6 @@
 
 /* Memory for each worker. A busy one takes up to 64 MiB, and the node's buffers take half of a small host. */
 enum { AUTO_WORKER_MIB = 128, LEAST_WORKER_MIB = 16 };
-
-static bool excludes_early_releases(struct slice saved)
-{
-    struct gossip m;
-
-    for (bool first = true; msg_codec_next_gossip(&saved, &m) == 0; first = false) {
-        /* The first message describes this node. One that has joined with more workers keeps them. */
-        if (first && m.kind == GOSSIP_NEWS && m.u.NEWS.more_workers != 0)
-            return true;
-        if (m.kind == GOSSIP_RING && m.u.RING.protocol_min >= PROTOCOL_MANY_WORKERS)
-            return true;
-    }
-    return false;
-}
-
-void auto_workers_resolve(struct conf *c)
-{
-    struct buf content = {0};
-    struct slice saved = {0};
-
-    if (c->auto_workers <= c->node.workers)
-        return;
-    int rc = ring_file_load(c->node.data_dir, &content, &saved);
-
-    if (rc == -ERR_NOTFOUND || (rc == 0 && excludes_early_releases(saved)))
-        conf_use_all_cpus(c);
-    buf_free(&content);
-}
 
 /* Returns whether that has changed the number. */
 static bool lower_to(struct conf *c, uint64_t most)
@@ -81,7 +51,7 @@ int auto_workers_fit(struct conf *c, char text[CONF_ERROR])
     if (c->auto_workers == 0)
         return check_memory(c, memory_mib, text);
     snprintf(bound, sizeof bound, "%s",
-             c->node.workers < c->auto_workers  ? "early releases accept no more; see protocol_min"
+             c->node.workers < c->auto_workers  ? "the configured ports leave room for no more"
              : c->node.workers == LIMIT_WORKERS ? "a node can have no more"
                                                 : "the cgroup's CPU quota allows no more");
     if (lower_to(c, memory_mib / AUTO_WORKER_MIB))

@@ -1,11 +1,8 @@
-/* Fits the number of workers to the cluster and to the host. Runs in the supervisor; blocks. */
+/* Fits the number of workers to the host. Runs in the supervisor; blocks. */
 #ifndef CLOCKWISE_SUPERVISOR_AUTO_WORKERS_H
 #define CLOCKWISE_SUPERVISOR_AUTO_WORKERS_H
 
 #include "conf/conf.h"
-
-/* Give the node a worker for each CPU, unless its saved ring is of a cluster that still accepts those releases. */
-void auto_workers_resolve(struct conf *c);
 
 /* Lower workers = auto until the node fits the memory, the limit of open files and the runtime directory. `text` then names
  * the bound, or is empty if each CPU has a worker. -ERR_NOMEM, with the remedy in `text`: a number that was set does not fit

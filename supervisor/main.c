@@ -18,6 +18,7 @@
 #include "supervisor/auto_workers.h"
 #include "supervisor/certificates.h"
 #include "supervisor/descriptors.h"
+#include "supervisor/migration.h"
 #include "supervisor/moved.h"
 #include "supervisor/node.h"
 #include "supervisor/node_id.h"
@@ -243,7 +244,7 @@ static int adopt_config(char error[CONF_ERROR])
     if (taken == 0)
         taken = peer_secret_resolve(&fresh, &node.conf.listen, flags.random_secret, error);
     if (taken == 0) {
-        auto_workers_resolve(&fresh);
+        conf_use_all_cpus(&fresh);
         auto_workers_keep(&fresh, &node.conf);
         if (conf_replica_port_is_optional(&fresh))
             fresh.node.replica_port = node.conf.node.replica_port;
@@ -380,7 +381,8 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
     if ((rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, NULL, error, size)) != 0 ||
         (c->flags_only && (rc = node_id_check_foreign_files(c->node.data_dir, error, size)) != 0) ||
         (rc = listeners_open(&node.listeners, c, error, size)) != 0 ||
-        (rc = node_id_make_dir(c->node.data_dir, trusts_data_group(c), error, size)) != 0)
+        (rc = node_id_make_dir(c->node.data_dir, trusts_data_group(c), error, size)) != 0 ||
+        (rc = migration_run(&node, error, size)) != 0)
         return rc;
     moved_copy_up(c->node.data_dir);
     if ((rc = node_id_lock(c->node.data_dir, "data", &node.data_lock, &run_ms, error, size)) != 0 ||
@@ -442,7 +444,7 @@ static int configure(enum mode mode)
         /* The clock may be wrong just after a boot, so systemd should try again. */
         return rc == -ERR_AGAIN && mode == MODE_RUN ? 1 : CONF_EXIT;
     }
-    auto_workers_resolve(&node.conf);
+    conf_use_all_cpus(&node.conf);
     replica_port_resolve(&node.conf);
     unsigned key = CONF_node_bind;
 
@@ -670,9 +672,11 @@ int main(int argc, char **argv)
     node.loop = loop_new();
     ASSERT(node.loop != NULL);
     watch_signals();
-    if (prepare(&plan, &recover, error, sizeof error) != 0) {
+    int rc = prepare(&plan, &recover, error, sizeof error);
+
+    if (rc != 0) {
         log_error("%s", error);
-        return 1;
+        return rc == -ERR_VERSION ? CONF_EXIT : 1;
     }
     log_places(&node.conf);
     if (flags.pidfile[0] != 0)

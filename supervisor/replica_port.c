@@ -1,7 +1,6 @@
 /* The default of replica_port. See replica_port.h. */
 #include "supervisor/replica_port.h"
 
-#include "base/err.h"
 #include "base/log.h"
 #include "ipc/msg_codec.h"
 #include "store/fs/ring_file.h"
@@ -16,29 +15,16 @@ static uint32_t announced_port(struct slice saved)
                : 0;
 }
 
-static bool is_upgraded(struct slice saved)
-{
-    struct gossip m;
-
-    if (announced_port(saved) != 0)
-        return false;
-    while (msg_codec_next_gossip(&saved, &m) == 0)
-        if (m.kind == GOSSIP_RING && m.u.RING.protocol_min >= PROTOCOL_CLIENT_ENDPOINTS)
-            return false;
-    return true;
-}
-
 void replica_port_resolve(struct conf *c)
 {
     struct buf content = {0};
     struct slice saved = {0};
 
-    if (!conf_replica_port_is_optional(c) || c->cluster.protocol_max < PROTOCOL_CLIENT_ENDPOINTS)
+    if (!conf_replica_port_is_optional(c))
         return;
     int rc = ring_file_load(c->node.data_dir, &content, &saved);
 
-    if (rc == -ERR_NOTFOUND || (rc == 0 && !is_upgraded(saved)))
-        conf_use_replica_port(c);
+    conf_use_replica_port(c);
     uint32_t before = rc == 0 ? announced_port(saved) : 0;
 
     if (before != 0 && c->node.replica_port != 0 && c->node.replica_port != before)

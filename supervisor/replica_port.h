@@ -1,6 +1,4 @@
-/* Decides whether a node opens replica_port although its configuration does not ask for it. Runs in the supervisor; blocks.
- *
- * An upgraded node does not. Its firewall may block the port, and some clients fail if a listed replica is unreachable. */
+/* Gives replica_port its default, and warns if that differs from the last run. Runs in the supervisor; blocks. */
 #ifndef CLOCKWISE_SUPERVISOR_REPLICA_PORT_H
 #define CLOCKWISE_SUPERVISOR_REPLICA_PORT_H
 

@@ -7,15 +7,14 @@
 static int read_files(const struct worker *w, enum tls_role role, enum tls_verify verify,
                       struct tls_context **out, char why[TLS_WHY])
 {
-    struct tls_conf conf = {.verify = verify,
-                            .role = role,
-                            .allows_1_2 = role == TLS_ROLE_SERVER &&
-                                          w->conf.security.tls_min_version == CONF_TLS_1_2,
-                            .secret = role == TLS_ROLE_NODE ? w->conf.cluster.secret : NULL,
-                            .alternate = w->conf.cluster.secret_alternate,
-                            .accepts_plain = w->conf.security.tls_plaintext != CONF_PLAINTEXT_NONE,
-                            .connects_plain = w->conf.security.tls_plaintext == CONF_PLAINTEXT_BOTH,
-                            .protocol = conf_protocol(&w->conf)};
+    struct tls_conf conf = {
+        .verify = verify,
+        .role = role,
+        .allows_1_2 = role == TLS_ROLE_SERVER && w->conf.security.tls_min_version == CONF_TLS_1_2,
+        .secret = role == TLS_ROLE_NODE ? w->conf.cluster.secret : NULL,
+        .alternate = w->conf.cluster.secret_alternate,
+        .accepts_plain = w->conf.security.tls_plaintext != CONF_PLAINTEXT_NONE,
+        .connects_plain = w->conf.security.tls_plaintext == CONF_PLAINTEXT_BOTH};
 
     return tls_context_from_copies(out, &conf, w->conf.node.runtime_dir, why);
 }
@@ -44,7 +43,6 @@ int worker_tls_open(struct worker *w, char why[TLS_WHY])
     tls_context_free(w->peer_tls);
     w->client_tls = client;
     w->peer_tls = peer;
-    tls_context_raise_protocol(peer, w->view.protocol_min);
     return 0;
 }
 

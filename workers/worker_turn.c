@@ -173,7 +173,6 @@ bool worker_turn_ring(struct worker *w)
     coord_set_view(w->coord, &w->view, &w->ring_index);
     group_host_view(w);
     pubsub_view(w->engine.pubsub, &w->view);
-    tls_context_raise_protocol(w->peer_tls, w->view.protocol_min);
     link_set_set_view(w->links, &w->view);
     listing_update(w->clients);
     clients_set_gates(w->clients, w->view.gates);

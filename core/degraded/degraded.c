@@ -1,8 +1,6 @@
 /* The detector's entry points: its clock, its neighbours, and the result of all reports. See degraded.h. */
 #include "core/degraded/degraded_impl.h"
 
-#include "core/protocol.h"
-
 #include <string.h>
 
 #define LAG_MAX_MS 1000u
@@ -26,19 +24,14 @@ bool degraded_applies(const struct ring_view *view)
     for (uint16_t i = 0; i < view->member_count; i++) {
         const struct member *m = &view->members[i];
 
-        /* The version of a new member is unknown for a moment, which must not end the detection. */
-        if (m->state == MEMBER_LEFT || m->protocol == 0)
-            continue;
-        if (m->protocol < PROTOCOL_DEGRADED_NODES)
-            return false;
-        members++;
+        members += m->state != MEMBER_LEFT && m->protocol != 0;
     }
     return members >= 3;
 }
 
 static void add_neighbour(struct degraded *d, uint16_t member)
 {
-    if (member == d->view->self || d->view->members[member].protocol < PROTOCOL_DEGRADED_NODES)
+    if (member == d->view->self || d->view->members[member].protocol == 0)
         return;
     for (uint16_t i = 0; i < d->neighbour_count; i++)
         if (d->neighbours[i] == member)

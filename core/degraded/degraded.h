@@ -83,7 +83,7 @@ struct degraded {
 void degraded_init(struct degraded *d, const struct degraded_host *host,
                    const struct ring_view *view, uint64_t wall_ms, uint64_t seed);
 
-/* Is the view one in which nodes can be compared? That takes three members and PROTOCOL_DEGRADED_NODES. */
+/* Is the view one in which nodes can be compared? That takes three members. */
 bool degraded_applies(const struct ring_view *view);
 
 /* Judge, and send heartbeats. Call it every DEGRADED_TICK_MS on a monotonic clock, while degraded_applies(). */

@@ -21,7 +21,7 @@ struct datacenter_entry {
     char name[LIMIT_NAME];
 };
 
-/* In replicas_in[0] of a default placement, from PROTOCOL_STANDBYS on: every data centre but the home. No data centre has
+/* In replicas_in[0] of a default placement: every data centre but the home. No data centre has
  * this ID, because theirs are odd. */
 #define DATACENTER_ALL_OTHERS 2
 

@@ -72,20 +72,9 @@ uint32_t failover_check_unlimited(const struct failover_check *c, const struct r
     return unlimited & ~c->released;
 }
 
-/* An older node would never answer. One that has not been heard of may be a new one. */
-static bool has_older_member(const struct ring_view *v)
-{
-    for (uint16_t i = 0; i < ring_node_count(v); i++)
-        if (is_member(v, i) && v->members[i].protocol != 0 &&
-            v->members[i].protocol < PROTOCOL_FAILOVER_CHECK)
-            return true;
-    return false;
-}
-
 static bool is_answered(const struct failover_check *c, const struct ring_view *v)
 {
-    return has_groups(v) &&
-           (c->is_vouched_for || failover_check_silent(c, v) == 0 || has_older_member(v));
+    return has_groups(v) && (c->is_vouched_for || failover_check_silent(c, v) == 0);
 }
 
 static void note_first(struct failover_check *c, const struct failover_facts *f)
@@ -176,7 +165,7 @@ bool failover_check_asks(const struct failover_check *c, const struct ring_view 
 {
     ASSERT(member < ring_node_count(v));
     return c->state < FAILOVER_CHECK_FOLLOWING && has_groups(v) && member != v->self &&
-           is_member(v, member) && v->members[member].protocol >= PROTOCOL_FAILOVER_CHECK &&
+           is_member(v, member) && v->members[member].protocol != 0 &&
            (!node_id_is_among(c->answered, c->answer_count, &v->members[member].id) ||
             (c->timed_out && (failover_check_silent(c, v) >> v->members[member].site & 1)));
 }

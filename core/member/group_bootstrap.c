@@ -38,11 +38,6 @@ void group_bootstrap_init(struct group_bootstrap *f, struct membership *members,
 
 /* ---- the members ---- */
 
-static bool is_enabled(const struct group_bootstrap *f)
-{
-    return f->members->row[0].m.protocol >= PROTOCOL_GROUPS;
-}
-
 static const struct member_row *row_of(const struct group_bootstrap *f, uint16_t member)
 {
     return member_find(f->members, &f->members->ring.id[member]);
@@ -75,7 +70,6 @@ static bool can_answer(const struct group_bootstrap *f, uint16_t member)
     const struct member_row *row = member < f->members->ring.count ? row_of(f, member) : NULL;
 
     return row != NULL && row != &f->members->row[0] && row->m.state < MEMBER_FAULTY &&
-           row->m.protocol >= PROTOCOL_GROUPS &&
            (takes_part(f, member) || !COORD_BUG(FOUNDING_FORMER_IGNORED));
 }
 
@@ -157,8 +151,7 @@ bool group_bootstrap_is_foreign(const struct group_bootstrap *f)
 
 uint64_t group_bootstrap_id(const struct group_bootstrap *f)
 {
-    bool usable =
-        f->saved.stage == BOOTSTRAP_PUBLISHED && is_enabled(f) && !group_bootstrap_is_foreign(f);
+    bool usable = f->saved.stage == BOOTSTRAP_PUBLISHED && !group_bootstrap_is_foreign(f);
 
     return usable ? f->saved.record.id : 0;
 }
@@ -200,12 +193,9 @@ static bool removes_all_witnesses(const struct group_bootstrap *f)
 {
     const struct member_ring *r = &f->members->ring;
 
-    for (uint32_t p = 0; p < 1u << r->q_bits; p++) {
-        const struct member_row *row = row_of(f, r->owner[p]);
-
-        if (takes_part(f, r->owner[p]) || (row != NULL && row->m.protocol < PROTOCOL_GROUPS))
+    for (uint32_t p = 0; p < 1u << r->q_bits; p++)
+        if (takes_part(f, r->owner[p]))
             return false;
-    }
     return true;
 }
 
@@ -267,8 +257,6 @@ static enum group_bootstrap_wait obstacle(const struct group_bootstrap *f, uint1
     const struct member_row *row = row_of(f, member);
     const struct group_bootstrap_peer *p = &f->peer[member];
 
-    if (row != NULL && row->m.protocol < PROTOCOL_GROUPS)
-        return BOOTSTRAP_WAITS_PROTOCOL;
     if (row == NULL || row->m.state >= MEMBER_FAULTY)
         return BOOTSTRAP_WAITS_DOWN;
     if (p->nonce != 0 && p->databases != f->databases)
@@ -276,16 +264,10 @@ static enum group_bootstrap_wait obstacle(const struct group_bootstrap *f, uint1
     return BOOTSTRAP_WAITS_NOT;
 }
 
-static bool is_required(const struct group_bootstrap *f, uint16_t member)
-{
-    return takes_part(f, member) &&
-           !(COORD_BUG(FOUNDING_SKIPS_OLD) && obstacle(f, member) == BOOTSTRAP_WAITS_PROTOCOL);
-}
-
 static bool all_ready(const struct group_bootstrap *f)
 {
     for (uint16_t i = 0; i < f->members->ring.count; i++)
-        if (is_required(f, i) && obstacle(f, i) != BOOTSTRAP_WAITS_NOT)
+        if (takes_part(f, i) && obstacle(f, i) != BOOTSTRAP_WAITS_NOT)
             return false;
     return true;
 }
@@ -293,7 +275,7 @@ static bool all_ready(const struct group_bootstrap *f)
 static bool all_reached(const struct group_bootstrap *f, uint8_t stage)
 {
     for (uint16_t i = 0; i < f->members->ring.count; i++)
-        if (is_required(f, i) && !has_reached(f, i, stage))
+        if (takes_part(f, i) && !has_reached(f, i, stage))
             return false;
     return true;
 }
@@ -466,7 +448,7 @@ static int join_attempt(struct group_bootstrap *f, const struct founding_record 
 
 static bool is_silent(const struct group_bootstrap *f)
 {
-    return !is_enabled(f) || f->members->ring.epoch == 0 || f->members->split.checking ||
+    return f->members->ring.epoch == 0 || f->members->split.checking ||
            group_bootstrap_is_foreign(f);
 }
 

@@ -1,7 +1,7 @@
 /* Bootstraps the Raft groups of the linearizable databases, all together and only once. Pure.
  *
  * The members are those of the ring that have not left and are not being force-removed. The first of them is
- * the coordinator. It begins an attempt with a random id when all are alive and speak PROTOCOL_GROUPS. Each
+ * the coordinator. It begins an attempt with a random id when all are alive. Each
  * member passes through these stages, and enters one only after all members have reached the one before:
  *
  *   PROMISED   it has no record, and has given up earlier attempts                 in memory
@@ -159,7 +159,6 @@ uint64_t group_bootstrap_voter(uint64_t id, const struct node_id *node, uint32_t
 
 enum group_bootstrap_wait {
     BOOTSTRAP_WAITS_NOT = 0,
-    BOOTSTRAP_WAITS_PROTOCOL,  /* it does not speak PROTOCOL_GROUPS */
     BOOTSTRAP_WAITS_DOWN,      /* it is faulty or unknown */
     BOOTSTRAP_WAITS_DATABASES, /* it is configured with another number of databases */
     BOOTSTRAP_WAITS_ANSWER     /* it has not reached the next stage, or it is the coordinator */

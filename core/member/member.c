@@ -37,9 +37,6 @@ void member_init(struct membership *m, void *memory, uint32_t rows, const struct
 
 uint8_t member_protocol_floor(const struct membership *m)
 {
-    uint8_t needed = m->ring.datacenter.id != 0 && m->protocol_floor < PROTOCOL_DATACENTERS
-                         ? PROTOCOL_DATACENTERS
-                         : m->protocol_floor;
     uint8_t first = m->conf.auto_protocol_min ? m->ring.protocol_min : 0;
 
     /* An operator may hold all nodes below it with protocol_max. */
@@ -47,7 +44,7 @@ uint8_t member_protocol_floor(const struct membership *m)
         first = m->row[0].m.protocol;
     if (first < m->upgrade.state.reached && !COORD_BUG(PROTOCOL_FALLS))
         first = m->upgrade.state.reached;
-    return first > needed ? first : needed;
+    return first;
 }
 
 uint8_t member_protocol_min(const struct membership *m)

@@ -269,9 +269,7 @@ struct membership {
     struct member_upgrade upgrade;
     bool leavers_unsaved; /* the host clears this when it has saved the rings as they are */
     struct member_change
-        *change; /* core/member/member_change.h; NULL: what it holds is not heard */
-    uint8_t
-        protocol_floor; /* a node that cannot speak this version is refused; the cluster's data need it */
+        *change;     /* core/member/member_change.h; NULL: what it holds is not heard */
     uint32_t health; /* Lifeguard's multiplier minus one, 0 to 8 */
 
     uint16_t *order; /* shuffled round */

@@ -214,7 +214,6 @@ static enum bootstrap judge_remote_seeds(const struct membership *m, const struc
 static void list_datacenters(struct membership *m, const struct seed_rows *seeds)
 {
     struct datacenter_list *list = &m->datacenters.list;
-    bool standbys = true;
 
     for (uint32_t i = 0; i < seeds->count; i++) {
         const struct seed_rows dc_seeds = seeds_named(seeds, seeds->row[i]->m.datacenter);
@@ -225,10 +224,8 @@ static void list_datacenters(struct membership *m, const struct seed_rows *seeds
         if (i == 0)
             list->origin = e.id;
         datacenter_list_raise(list, &e);
-        standbys &= seeds->row[i]->m.protocol >= PROTOCOL_STANDBYS;
     }
-    if (standbys)
-        datacenter_list_add_standbys(list);
+    datacenter_list_add_standbys(list);
 }
 
 /* The table is part of it: seed nodes of different builds may share the ring out otherwise, and then have two

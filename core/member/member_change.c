@@ -336,32 +336,17 @@ static void adopt(struct membership *m, const struct ring_view *v)
     m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
 }
 
-bool member_plan_forgets_groups(const struct membership *m, const struct member_plan *plan)
-{
-    for (uint16_t i = 0; i < plan->then->member_count; i++) {
-        const struct member *who = &plan->then->members[i];
-
-        if (who->state == MEMBER_LEFT || who->going == MEMBER_GONE)
-            continue;
-        if (who->protocol >= PROTOCOL_FOUNDED_RING || plan->moves.before[i] > 0)
-            return false;
-    }
-    return m->ring.founding.id != 0;
-}
-
 static int commit(struct membership *m, const struct ring_change *list, uint32_t count,
                   const struct member_plan *plan)
 {
     if (!plan->sound)
         return -ERR_DENIED;
-    if (member_plan_forgets_groups(m, plan))
-        return -ERR_VERSION;
     for (uint16_t i = 0; i < plan->then->member_count; i++) {
         const struct member *who = &plan->then->members[i];
 
         /* One that is faulty takes part when it is back. */
         if (who->state != MEMBER_LEFT && who->going != MEMBER_GONE && who->protocol != 0 &&
-            (who->protocol < PROTOCOL_CHANGES || who->protocol < member_protocol_floor(m)))
+            who->protocol < member_protocol_min(m))
             return -ERR_VERSION;
     }
     adopt(m, plan->then);

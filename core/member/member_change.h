@@ -77,14 +77,10 @@ void member_unstage(struct membership *m);
 int member_plan_changes(struct membership *m, const struct ring_change *list, uint32_t count,
                         struct member_plan *out);
 
-/* Does the plan replace all owners by nodes older than PROTOCOL_FOUNDED_RING? These would found the linearizable
- * databases a second time. */
-bool member_plan_forgets_groups(const struct membership *m, const struct member_plan *plan);
-
 /* Make the staged changes the next ring, if their plan has this id, and unstage them.
  *   -ERR_STALE    the plan is another one by now
  *   -ERR_DENIED   it is not sound
- *   -ERR_VERSION  a member's build does not know how rings are changed, or member_plan_forgets_groups()
+ *   -ERR_VERSION  a member speaks less than member_protocol_min()
  * and the errors of member_plan_changes(). */
 int member_commit(struct membership *m, uint64_t plan, struct member_plan *out);
 

@@ -305,8 +305,7 @@ void member_name_ring(struct membership *m)
     for (uint16_t i = 0; i < r->count; i++) {
         const struct member_row *row = member_find(m, &r->id[i]);
 
-        if (takes_part(r, i) && (row == NULL || row->m.protocol < PROTOCOL_DATACENTERS ||
-                                 strcmp(row->m.datacenter, label) != 0))
+        if (takes_part(r, i) && (row == NULL || strcmp(row->m.datacenter, label) != 0))
             return;
     }
     r->datacenter.id = hash64(label, strlen(label)) | 1;

@@ -172,19 +172,11 @@ static enum datacenter_refusal judge_join(const struct membership *m,
     return fits ? DATACENTER_ALLOWED : DATACENTER_TOO_MANY;
 }
 
-/* An older leader would not know the placement, and would delete the standbys again. */
-static uint32_t plan_standbys(const struct membership *m, struct datacenter_list list,
-                              const char *joining)
+static uint32_t plan_standbys(struct datacenter_list list)
 {
     uint32_t databases = 0;
-    bool upgraded = true;
 
-    for (const struct member_row *row = m->row; row < m->row + m->count; row++)
-        if (member_in_any_ring(m, &row->m.id) ||
-            (row->m.state < MEMBER_FAULTY && strcmp(row->m.datacenter, joining) == 0))
-            upgraded &= row->m.protocol >= PROTOCOL_STANDBYS;
-    if (upgraded)
-        datacenter_list_add_standbys(&list);
+    datacenter_list_add_standbys(&list);
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         databases |= (uint32_t)(list.place[db].replicas_in[0] == DATACENTER_ALL_OTHERS) << db;
     return databases;
@@ -265,7 +257,7 @@ static enum datacenter_refusal judge(const struct membership *m, const struct ri
                                                         : DATACENTER_LEAVING;
     count_nodes(m, plan);
     if (c->kind == RING_JOIN_DATACENTER)
-        plan->standbys = plan_standbys(m, list, name);
+        plan->standbys = plan_standbys(list);
     for (uint32_t db = 0; listed != NULL && db < LIMIT_DATABASES; db++)
         plan->rehomed |= (uint32_t)(datacenter_list_home(&list, db) == listed) << db;
     enum datacenter_refusal refusal = c->kind == RING_JOIN_DATACENTER

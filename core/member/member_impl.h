@@ -39,7 +39,7 @@ unsigned member_news_list(struct membership *m, struct member_row **out, unsigne
  * `to` NULL: only remember it. */
 void member_refuse(struct membership *m, const struct member_endpoint *to, const struct member *who,
                    enum gossip_refusal reason, const char *taken);
-/* A packet has come from there. Refuse its sender again if that speaks less than protocol_floor. */
+/* A packet has come from there. Refuse its sender again if that speaks less than member_protocol_floor(). */
 void member_repeat_refusal(struct membership *m, const struct member_endpoint *to);
 /* Whoever lives there now is welcome. */
 void member_forgive(struct membership *m, const struct member *who);

@@ -258,14 +258,12 @@ static bool have_host_names(const struct member *a, const struct member *b)
 }
 
 /* Both have the same node name. */
-static bool is_same_host(const struct membership *m, const struct member *known,
-                         const struct member *news)
+static bool is_same_host(const struct member *known, const struct member *news)
 {
     if (COORD_BUG(HOST_NAME_IGNORED))
         return false;
     return have_host_names(known, news) && strcmp(known->client.host, news->client.host) == 0 &&
-           strcmp(known->datacenter, news->datacenter) == 0 &&
-           member_common_protocol(m) >= PROTOCOL_CLIENT_ENDPOINTS;
+           strcmp(known->datacenter, news->datacenter) == 0;
 }
 
 /* Does one ID of a host replace another? `direct`: the node sent the update itself. */
@@ -318,7 +316,7 @@ static struct member_row *admit(struct membership *m, const struct node_id *send
     if (placed != NULL && have_host_names(&placed->m, news) &&
         strcmp(placed->m.client.host, news->client.host) != 0 && !COORD_BUG(REUSED_ADDRESS_HIDES))
         placed = NULL;
-    if (named != NULL && is_same_host(m, &named->m, news))
+    if (named != NULL && is_same_host(&named->m, news))
         return take_host(m, sender, from, named, news, now_us);
     if (named != NULL) {
         if (!has_precedence(m, news, named)) {
@@ -344,7 +342,7 @@ static void take_first_news(struct membership *m, struct member_row *row, const 
 
     /* A node that returns under a new ID has lost its disk. */
     if (strcmp(row->m.name, news->name) == 0 &&
-        (member_same_place(&row->m, news) || is_same_host(m, &row->m, news)))
+        (member_same_place(&row->m, news) || is_same_host(&row->m, news)))
         member_leaver_note_wipe(m, &before);
     if (!node_id_is_zero(&before)) /* zero in a row that was free */
         member_index_remove(m, row);
@@ -448,19 +446,6 @@ static void take_news_of_known(struct membership *m, struct member_row *row,
         member_suspect(m, row, by, direct, now_us);
     else if (overrides(news, &row->m))
         take_newer_news(m, row, news, by, direct, now_us);
-    /* A node older than PROTOCOL_SENTINEL passes an update on without these fields. */
-    if (news->incarnation == row->m.incarnation && row->m.sentinel_port == 0 &&
-        row->m.datacenter[0] == 0 && (news->sentinel_port != 0 || news->datacenter[0] != 0)) {
-        row->m.sentinel_port = news->sentinel_port;
-        memcpy(row->m.datacenter, news->datacenter, sizeof row->m.datacenter);
-        m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
-    }
-    /* So does a node older than PROTOCOL_CLIENT_ENDPOINTS with these. */
-    if (news->incarnation == row->m.incarnation && !same_client(&row->m.client, &news->client) &&
-        same_client(&row->m.client, &(struct member_client){0})) {
-        row->m.client = news->client;
-        m->host.changed(m->host.arg, MEMBER_CHANGED_RING);
-    }
     /* The other side of an exchange need not be told what it has just said. */
     if (news->incarnation == row->m.incarnation && news->state == row->m.state)
         row->told_in = m->sync_round;

@@ -75,22 +75,13 @@ const struct member_refusal *member_refusal_at(const struct membership *m, const
 
 /* ---- this node ---- */
 
-static const char *why_no_protocol(const struct member *self)
-{
-    return self->workers > LIMIT_WORKERS_OLD
-               ? "this node and the cluster have no protocol version in common: more than 64 "
-                 "workers "
-                 "need protocol 4 on every node; upgrade the other nodes first, or set workers = 64"
-               : "this node and the cluster have no protocol version in common: check "
-                 "protocol_min and protocol_max";
-}
-
 void member_note_refusal(struct membership *m, uint32_t reason, uint64_t now_us)
 {
     const char *text = reason == GOSSIP_REFUSED_NAME
                            ? "another member has this node's name: set a unique [node] name"
                        : reason == GOSSIP_REFUSED_VERSION
-                           ? why_no_protocol(&m->row[0].m)
+                           ? "this node and the cluster have no protocol version in common: check "
+                             "protocol_min and protocol_max"
                            : "another live member has this node's ID: if data_dir is a copy, "
                              "start with an empty one";
 

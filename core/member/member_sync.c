@@ -111,36 +111,22 @@ static void tell_ring(const struct membership *m, const struct telling *t)
         tell(t, member_ring_message(m, &m->ring, &bytes));
 }
 
-/* Would the other side of the exchange understand what is said of changes? */
-static bool knows_changes(struct membership *m)
-{
-    const struct member_row *other = member_find(m, &m->sync_sender);
-
-    return m->row[0].m.protocol >= PROTOCOL_CHANGES &&
-           (other == NULL ||
-            (other->m.protocol >= PROTOCOL_CHANGES && !member_is_remote(m, other)));
-}
-
-static bool knows_datacenters(const struct membership *m)
-{
-    const struct member_row *other = member_find(m, &m->sync_sender);
-
-    return other != NULL && other->m.protocol >= PROTOCOL_DATACENTERS;
-}
-
 /* The members of the groups that differ, but for those that the other side has just told us of. */
 static void tell_difference(struct membership *m, const struct telling *t)
 {
+    const struct member_row *other = member_find(m, &m->sync_sender);
+    bool shares_changes = other == NULL || !member_is_remote(m, other);
+
     for (uint16_t i = 0; i < m->count && m->sync_groups != 0; i++)
         if ((m->sync_groups >> member_group(&m->row[i]) & 1) && m->row[i].told_in != m->sync_round)
             tell(t, member_news_of(m, &m->row[i]));
-    if (m->sync_datacenters && knows_datacenters(m))
+    if (m->sync_datacenters && other != NULL)
         member_send_datacenters(m, t->emit, t->arg);
     if ((m->sync_ring || m->sync_datacenters || m->sync_leavers) && !m->split.stopped_before)
         tell_ring(m, t);
-    if (!m->sync_older && knows_changes(m))
+    if (!m->sync_older && shares_changes)
         member_tell_changes(m, m->sync_steps, false, t->emit, t->arg);
-    if (m->sync_staged && knows_changes(m))
+    if (m->sync_staged && shares_changes)
         member_tell_changes(m, NULL, true, t->emit, t->arg);
     m->sync_groups = 0;
     m->sync_ring = m->sync_staged = m->sync_datacenters = m->sync_leavers = false;

@@ -7,8 +7,6 @@
 #include "core/member/member_impl.h"
 #include "core/planted.h"
 
-#define LAST_UNSTAGED (PROTOCOL_UPGRADE_HOLD - 1)
-
 static uint8_t own_offer(const struct membership *m)
 {
     const struct member_upgrade *u = &m->upgrade;
@@ -37,8 +35,8 @@ void member_upgrade_begin(struct membership *m, struct upgrade_state saved, uint
     struct member_upgrade *u = &m->upgrade;
     uint8_t allowed = m->row[0].m.protocol;
 
-    /* An older release has run last, or the state is lost. The saved ring then shows what was in force. */
-    if (last_offer != 0 && (last_offer <= LAST_UNSTAGED || saved.reached == 0)) {
+    /* If the state is lost, the saved ring shows what was in force. */
+    if (last_offer != 0 && saved.reached == 0) {
         m->row[0].m.protocol = last_offer;
         saved.in_force = max_u64(saved.in_force, common_offer(m));
         saved.reached = max_u64(saved.reached, saved.in_force);
@@ -83,6 +81,12 @@ static void merge_hold(struct member_upgrade *u, uint8_t hold, uint64_t version)
         u->limit = u->allowed;
 }
 
+/* A member of the last release may still be at a version that this build does not speak. */
+static uint8_t if_spoken(uint8_t version)
+{
+    return version >= PROTOCOL_OLDEST ? version : 0;
+}
+
 /* A node that cannot follow is refused by the others. */
 static void follow_members(struct membership *m)
 {
@@ -94,8 +98,8 @@ static void follow_members(struct membership *m)
             continue;
         if (!COORD_BUG(HOLD_NOT_SPREAD))
             merge_hold(u, row->upgrade.hold, row->upgrade.hold_version);
-        u->state.reached = max_u64(u->state.reached, row->upgrade.reached);
-        u->state.in_force = max_u64(u->state.in_force, row->upgrade.in_force);
+        u->state.reached = max_u64(u->state.reached, if_spoken(row->upgrade.reached));
+        u->state.in_force = max_u64(u->state.in_force, if_spoken(row->upgrade.in_force));
     }
 }
 
@@ -106,7 +110,7 @@ static void advance(struct membership *m)
     uint8_t offered = common_offer(m), stored = m->upgrade.stored;
     bool all_heard = v->self != RING_NO_OWNER;
 
-    if (offered == 0)
+    if (offered < PROTOCOL_OLDEST)
         return;
     for (uint16_t i = 0; i < ring_node_count(v); i++) {
         const struct member_row *row = member_find(m, &v->members[i].id);
@@ -117,9 +121,8 @@ static void advance(struct membership *m)
         stored = row != NULL ? min_u64(stored, row->upgrade.reached) : 0;
     }
     /* A node stores the version of the bootstrap together with its first ring. */
-    if (offered <= LAST_UNSTAGED || s->in_force == 0)
-        s->in_force =
-            max_u64(s->in_force, min_u64(offered, max_u64(m->ring.protocol_min, LAST_UNSTAGED)));
+    if (s->in_force == 0)
+        s->in_force = min_u64(offered, max_u64(m->ring.protocol_min, PROTOCOL_OLDEST));
     if (all_heard || COORD_BUG(SAVED_OFFERS_COUNT))
         s->reached = max_u64(s->reached, offered);
     s->in_force = max_u64(s->in_force, COORD_BUG(IN_FORCE_UNSTORED) ? s->reached : stored);
@@ -201,12 +204,7 @@ void member_take_upgrade_digest(struct membership *m, struct member_row *row,
 
 void member_upgrade_fill_view(const struct membership *m, struct ring_view *v)
 {
-    uint8_t in_force = m->upgrade.state.in_force;
-    /* Two nodes may use some features of the older versions before the rest of the cluster does. */
-    uint8_t most =
-        in_force != 0 && ring_protocol(v) > in_force ? in_force : max_u64(in_force, LAST_UNSTAGED);
-
     for (struct member *who = v->members; who < v->members + ring_node_count(v); who++)
         if (who->protocol != 0)
-            who->protocol = max_u64(in_force, min_u64(who->protocol, most));
+            who->protocol = max_u64(m->upgrade.state.in_force, PROTOCOL_OLDEST);
 }

@@ -8,8 +8,7 @@
  *   in force  All members have stored it. Only now does a view show it, so no directory gets data that is newer than it says.
  *
  * One member's word is enough to follow it to a stage. To be the first, a node must have heard from every member since its
- * own start, and all must be up: a saved offer may be older than a hold or a rollback. Releases before PROTOCOL_UPGRADE_HOLD
- * know no stages, so their versions are in force as soon as all members offer them.
+ * own start, and all must be up: a saved offer may be older than a hold or a rollback.
  *
  * The hold is a last-writer-wins register. Each DIGEST carries it, with the sender's stages. */
 #ifndef CLOCKWISE_CORE_MEMBER_MEMBER_UPGRADE_H
@@ -19,7 +18,7 @@
 
 struct membership;
 
-/* What a node stores and gossips. All zero for a new node, and for a release that does not gossip it. */
+/* What a node stores and gossips. All zero for a new node. */
 struct upgrade_state {
     uint8_t reached, in_force;
     uint8_t hold; /* no node offers more; 0: no hold */

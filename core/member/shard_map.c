@@ -24,13 +24,6 @@ static bool has_rotation(const struct shard_map *map)
     return false;
 }
 
-static uint8_t protocol_of(const struct shard_map *map)
-{
-    if (has_rotation(map))
-        return PROTOCOL_LEADER_ROTATION;
-    return has_failover(map) ? PROTOCOL_FAILOVER : PROTOCOL_SHARDS;
-}
-
 bool shard_map_is_sharded(const struct shard_map *map)
 {
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
@@ -104,7 +97,6 @@ static void note_change(struct shard_gossip *s)
 {
     s->version++;
     s->published = false;
-    s->members->protocol_floor = is_spreading(s) ? protocol_of(&s->map) : 0;
 }
 
 void shard_map_init(struct shard_gossip *s, struct membership *members,
@@ -147,10 +139,7 @@ void shard_map_report(struct shard_gossip *s, const struct shard_map *map)
 
 static bool can_talk_to(const struct shard_gossip *s, const struct member_row *row)
 {
-    const struct member_row *self = &s->members->row[0];
-
-    return row != NULL && row != self && row->m.protocol >= protocol_of(&s->map) &&
-           self->m.protocol >= PROTOCOL_SHARDS && !s->members->split.checking;
+    return row != NULL && row != &s->members->row[0] && !s->members->split.checking;
 }
 
 bool shard_map_is_known_to(const struct shard_gossip *s, const struct member_row *row)

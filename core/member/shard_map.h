@@ -50,7 +50,7 @@ struct shard_gossip {
     bool send_to_all;
 };
 
-/* `members` is borrowed for good, and has at most LIMIT_MEMBERS rows. Its protocol_floor follows the map. */
+/* `members` is borrowed for good, and has at most LIMIT_MEMBERS rows. */
 void shard_map_init(struct shard_gossip *s, struct membership *members,
                     const struct shard_map *saved, uint64_t founding);
 

@@ -3,7 +3,6 @@
 
 #include "base/check.h"
 #include "core/planted.h"
-#include "core/protocol.h"
 
 static bool is_watched(const struct standby_watch *w, const struct node_id *node)
 {
@@ -27,9 +26,7 @@ bool standby_watch_update(struct standby_watch *w, const struct ring_view *v,
                           const uint64_t heard_us[LIMIT_DATACENTERS], uint64_t timeout_us,
                           uint64_t now_us)
 {
-    /* An older leader would want the standby where it is. */
-    bool replaces = timeout_us > 0 && v->remote_datacenters > 0 &&
-                    ring_protocol(v) >= PROTOCOL_STANDBY_REPLACEMENT;
+    bool replaces = timeout_us > 0 && v->remote_datacenters > 0 && ring_protocol(v) != 0;
     uint32_t live = replaces ? live_datacenters(v) : 0;
     uint16_t kept = 0;
     bool changed = false;

@@ -4,7 +4,6 @@
 
 #include "base/check.h"
 #include "core/planted.h"
-#include "core/protocol.h"
 
 #include <string.h>
 
@@ -143,10 +142,6 @@ static bool all_at(const struct ring_view *v, const struct ring_lists *l,
         bool awaits = ring_change_awaits(v, &l->old, i);
 
         if (step_of(progress, l->old.member[i], partition) >= step)
-            continue;
-        /* An older release completes the change without this step, and exits before it tells anyone. */
-        if (step == STEP_CLOSED && m->going == MEMBER_GONE && m->protocol != 0 &&
-            m->protocol < PROTOCOL_FOUNDED_RING)
             continue;
         if (awaits && m->state != MEMBER_FAULTY)
             return false;

@@ -104,16 +104,13 @@ bool admin_archives_report(struct gossipd *g, const struct admin_words *w, FILE 
         !number_parse_int64(slice_str(w->at[2]), &point_ms) || point_ms < (w->count == 4) ||
         !number_parse_int64(slice_str(w->at[3]), &interval_ms) || interval_ms < 0)
         return admin_fail(out, "expected an archive's name, a time and an interval");
-    if (ring_protocol(&g->view) < PROTOCOL_ARCHIVE_LIST)
-        return admin_fail(out, "archives are not monitored until every node runs 0.4.0 or later");
     const struct archive_list_entry *old = archive_list_find(&g->archives.list, entry.name);
 
     /* A time in the future must not hide that the service has stopped. */
     entry.point_ms = min_u64((uint64_t)point_ms, clock_wall_ms());
     entry.interval_ms = (uint64_t)interval_ms;
-    if (w->count > 4 && (ring_protocol(&g->view) < PROTOCOL_DATABASE_POINTS ||
-                         !parse_details(w, clock_wall_ms(), &entry)))
-        return admin_fail(out, "expected a state and the databases' times, which need protocol 9");
+    if (w->count > 4 && !parse_details(w, clock_wall_ms(), &entry))
+        return admin_fail(out, "expected a state and the databases' times");
     if (old != NULL)
         keep_history(&entry, old);
     /* A single run with a mistyped path does not become an archive to monitor. */

@@ -6,7 +6,6 @@
 #include "core/linearizable/group/group_failover.h"
 #include "core/linearizable/group/group_name.h"
 #include "core/member/member_datacenter.h"
-#include "core/protocol.h"
 #include "gossipd/health/admin_health_datacenters.h"
 #include "gossipd/health/loss.h"
 #include "gossipd/node/shards.h"
@@ -98,14 +97,12 @@ bool admin_failover_plan(const struct health *h, uint32_t databases, bool named,
     find_silent(h, databases, p);
     if (to != NULL && p->databases != databases)
         return refuse_needless(h, (uint32_t)__builtin_ctz(databases & ~p->databases), out);
-    if (p->databases != 0 && (!named || ring_protocol(v) < PROTOCOL_FAILOVER))
+    if (p->databases != 0 && !named)
         return REFUSE(out,
-                      "data centre %s does not answer, and may still serve %s. %s. If the data "
+                      "data centre %s does not answer, and may still serve %s. To fail a "
+                      "database over, name it: force-recover DB. If the data "
                       "centre is destroyed, first run clockwise cluster force-remove-datacenter %s",
-                      first_silent(v, p), admin_group_list(p->databases, list),
-                      named ? "A failover needs a newer protocol than some nodes speak"
-                            : "To fail a database over, name it: force-recover DB",
-                      first_silent(v, p));
+                      first_silent(v, p), admin_group_list(p->databases, list), first_silent(v, p));
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         p->id[db] = v->shards[db].failover;
     FOR_DATABASES (db, p->databases)

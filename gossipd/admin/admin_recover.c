@@ -9,7 +9,6 @@
 #include "core/linearizable/group/group_name.h"
 #include "core/linearizable/group/group_recovery.h"
 #include "core/linearizable/raft/raft_format.h"
-#include "core/protocol.h"
 #include "gossipd/admin/admin.h"
 #include "gossipd/admin/admin_failover.h"
 #include "gossipd/admin/catalog_recover.h"
@@ -397,9 +396,7 @@ static bool make_plan(const struct gossipd *g, const struct health *h, const str
     if (p->era <= highest)
         return admin_fail(out, "refused: the new era must be above %u", highest);
     p->id = hash64_seed(&p->era, sizeof p->era, h->view.groups.founding);
-    /* A node that has restarted may not know the version of those that are down. */
-    if (ring_protocol(&h->view) == 0 || ring_protocol(&h->view) >= PROTOCOL_SHARD_RECOVERY)
-        include_copies(p, chosen);
+    include_copies(p, chosen);
     add_databases(p, chosen);
     p->split &= p->groups.databases;
     if (p->split != 0)
@@ -445,8 +442,7 @@ static void print_survivors(struct gossipd *g, const struct plan *p, FILE *out)
     table_print(&t, out, NULL);
 }
 
-/* CW.SHARD waits until every shard has the seed, settings and scripts of its database again. Before PROTOCOL_SHARD_RECOVERY
- * nothing else restores them. */
+/* CW.SHARD waits until every shard has the seed, settings and scripts of its database again. */
 static const char *repair_command(const struct ring_view *view, uint32_t db, char out[COMMAND_TEXT])
 {
     snprintf(out, COMMAND_TEXT, "clockwise database shard %u %u%s", db, group_shards(view, db),
@@ -460,13 +456,10 @@ static void print_repairs(const struct ring_view *view, uint32_t databases, FILE
 
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++)
         if (databases >> db & 1)
-            fprintf(
-                out,
-                "NEXT STEP: an emptied shard of database %u refuses requests until %s run: %s\n",
-                db,
-                ring_protocol(view) < PROTOCOL_SHARD_RECOVERY ? "you"
-                                                              : "it is repaired. To wait for that,",
-                repair_command(view, db, command));
+            fprintf(out,
+                    "NEXT STEP: an emptied shard of database %u refuses requests until it is "
+                    "repaired. To wait for that, run: %s\n",
+                    db, repair_command(view, db, command));
 }
 
 static void json_repairs(const struct ring_view *view, uint32_t databases, struct json *j)
@@ -668,7 +661,7 @@ static void send_request(struct gossipd *g, const struct recover_request *o)
 
     if (row == &g->members.row[0])
         admin_recover_receive(g, &o->message);
-    else if (row != NULL && (o->message.shard == 0 || row->m.protocol >= PROTOCOL_SHARDS))
+    else if (row != NULL)
         g->members.host.send(g->members.host.arg, row->m.address, row->m.gossip_port, &m, 1, 1);
 }
 

@@ -60,22 +60,6 @@ static bool read_wish(const struct admin_words *words, const struct ring_view *v
 
 /* ---- before ---- */
 
-static bool check_protocol(const struct ring_view *v, FILE *out)
-{
-    for (uint16_t i = 0; i < ring_node_count(v); i++) {
-        const struct member *m = &v->members[i];
-        bool gone = m->state == MEMBER_LEFT ? !m->lingers : m->going == MEMBER_GONE;
-
-        if (!gone && m->protocol != 0 && m->protocol < PROTOCOL_SHARDS)
-            return admin_fail(
-                out,
-                "%s speaks protocol %u, but shards need protocol %u on every member: upgrade "
-                "it, or raise its protocol_max",
-                m->name, m->protocol, PROTOCOL_SHARDS);
-    }
-    return true;
-}
-
 static bool check_map(const struct ring_view *v, const struct wish *w, FILE *out)
 {
     uint32_t shards = group_shards(v, w->database);
@@ -291,7 +275,7 @@ bool admin_shard_check(struct gossipd *g, struct admin_request *r, FILE *out)
     char text[WARNING_TEXT];
     struct wish w;
 
-    if (!read_wish(&r->words, &h->view, &w, out) || !check_protocol(&h->view, out))
+    if (!read_wish(&r->words, &h->view, &w, out))
         return false;
     if (!groups_describe(g, text, sizeof text))
         return admin_fail(out, "TRYAGAIN the linearizable databases are not bootstrapped: %s",

@@ -423,26 +423,11 @@ static unsigned lowest_protocol(const struct ring_view *v)
 static bool explain_commit(const struct request *r, int rc, const struct ring_change *list,
                            uint32_t count, const struct member_plan *plan)
 {
-    if (rc == -ERR_VERSION && member_plan_forgets_groups(&r->g->members, plan))
-        return fail(r,
-                    "refused: nodes that do not speak protocol %u would lose the linearizable "
-                    "databases if they replaced all members at once: replace them in two plans",
-                    PROTOCOL_FOUNDED_RING);
-    if (rc == -ERR_VERSION && lowest_protocol(plan->then) < r->g->members.protocol_floor)
-        return fail(r,
-                    "a node of the plan speaks protocol version %u, which does not support sharded "
-                    "databases: upgrade it first",
-                    lowest_protocol(plan->then));
-    if (rc == -ERR_VERSION && lowest_protocol(plan->then) < member_protocol_min(&r->g->members))
+    if (rc == -ERR_VERSION)
         return fail(r,
                     "a node of the plan speaks protocol version %u, but the cluster's minimum is "
                     "%u: upgrade it first",
                     lowest_protocol(plan->then), member_protocol_min(&r->g->members));
-    if (rc == -ERR_VERSION)
-        return fail(r,
-                    "a member speaks protocol version %u, which does not support ring changes: "
-                    "upgrade it first",
-                    lowest_protocol(plan->then));
     if (rc == -ERR_DENIED && plan->then != NULL)
         return explain_unsound(r, &plan->proof);
     return explain(r, rc, list, count, plan->at);
@@ -688,8 +673,6 @@ static bool verb_rotate_leader(const struct request *r)
     struct shard_map map = {.founding = v->groups.founding};
     int64_t database, rotation;
 
-    if (ring_protocol(v) < PROTOCOL_LEADER_ROTATION)
-        return fail(r, "the master cannot be moved until every node runs 0.3.0 or later");
     if (map.founding == 0)
         return fail(r, "the databases are not bootstrapped yet");
     if (!number_parse_int64(slice_str(r->words->at[1]), &database) || database < 0 ||

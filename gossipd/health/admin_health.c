@@ -4,7 +4,6 @@
 #include "base/clock.h"
 #include "conf/conf_sizing.h"
 #include "core/member/member_datacenter.h"
-#include "core/protocol.h"
 #include "gossipd/health/admin_certificates.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/admin_health_datacenters.h"
@@ -30,11 +29,6 @@
 static bool is_up(const struct member *m)
 {
     return m->state < MEMBER_FAULTY;
-}
-
-static bool can_report(const struct gossipd *g, const struct member *m)
-{
-    return m->protocol >= PROTOCOL_REPORT && g->members.row[0].m.protocol >= PROTOCOL_REPORT;
 }
 
 static void collect_reports(struct gossipd *g, const struct report_poll *poll, struct health *h)
@@ -74,7 +68,7 @@ static void check_members(const struct gossipd *g, struct health *h)
             admin_finding_name(&down, m->name);
         else if (m->state == MEMBER_SUSPECT)
             admin_finding_name(&suspect, m->name);
-        else if (m->state == MEMBER_ALIVE && h->report[i] == NULL && can_report(g, m) &&
+        else if (m->state == MEMBER_ALIVE && h->report[i] == NULL &&
                  !admin_health_degraded_names_link(&g->degraded.detector, h, h->view.self, i))
             admin_finding_name(&silent, m->name);
         else if (h->report[i] != NULL && h->report[i]->epoch != h->view.epoch)
@@ -204,14 +198,12 @@ static void check_outsiders(const struct gossipd *g, struct health *h)
 }
 
 /* Has no other finding explained why the links to this member are down? */
-static bool seems_well(const struct gossipd *g, const struct health *h, uint16_t member)
+static bool seems_well(const struct health *h, uint16_t member)
 {
-    const struct member *m = &h->view.members[member];
     const struct report *r = h->report[member];
 
-    if (m->state != MEMBER_ALIVE)
-        return false;
-    return r != NULL ? !report_explains_lost_links(r) : !can_report(g, m);
+    return h->view.members[member].state == MEMBER_ALIVE && r != NULL &&
+           !report_explains_lost_links(r);
 }
 
 static void check_links(const struct gossipd *g, struct health *h)
@@ -222,9 +214,8 @@ static void check_links(const struct gossipd *g, struct health *h)
     for (uint16_t to = 0; to < h->view.member_count; to++) {
         bool is_target = false;
 
-        for (uint16_t i = 0; seems_well(g, h, to) && i < h->view.member_count; i++)
-            if (h->report[i] != NULL && seems_well(g, h, i) &&
-                report_cannot_reach(h->report[i], to) &&
+        for (uint16_t i = 0; seems_well(h, to) && i < h->view.member_count; i++)
+            if (h->report[i] != NULL && seems_well(h, i) && report_cannot_reach(h->report[i], to) &&
                 !admin_health_degraded_names_link(&g->degraded.detector, h, i, to))
                 is_target = is_source[i] = true;
         if (is_target)
@@ -255,7 +246,7 @@ static bool serves(void *arg, uint16_t member, uint32_t partition, bool write)
     if (r == NULL)
         return member == h->view.self ||
                (is_up(&h->view.members[member]) && !report_cannot_reach(&h->own, member));
-    /* A member answers on its own link. The workers learn of its failure only from PROTOCOL_MUTE on. */
+    /* A member answers on its own link. */
     if (report_cannot_reach(r, h->view.self))
         return false;
     return !write || (r->problems & (REPORT_DISK_FULL | REPORT_DISK_SLOW)) == 0;
@@ -370,21 +361,15 @@ static void check_replicas(struct health *h)
                           admin_finding_names(&targets));
 }
 
-/* Hints do not show every missed write: some were dropped, and an older version does not report its
- * own. In both cases only a completed round of anti-entropy proves that the replicas have caught up. */
-static void check_repair(const struct gossipd *g, struct health *h)
+/* After hints were dropped, only a completed round of anti-entropy proves that the replicas have caught up. */
+static void check_repair(struct health *h)
 {
-    struct names old = {0}, unrepaired = {0};
+    struct names unrepaired = {0};
     uint32_t dropped_age_s = REPORT_NEVER;
 
-    for (uint16_t i = 0; i < h->view.member_count; i++) {
-        const struct member *m = &h->view.members[i];
-
+    for (uint16_t i = 0; i < h->view.member_count; i++)
         if (h->report[i] != NULL && h->report[i]->dropped_age_s < dropped_age_s)
             dropped_age_s = h->report[i]->dropped_age_s;
-        if (h->report[i] == NULL && is_up(m) && !can_report(g, m))
-            admin_finding_name(&old, m->name);
-    }
     for (uint16_t i = 0; i < h->view.member_count; i++)
         if (h->report[i] != NULL && h->report[i]->repair_age_s >= dropped_age_s)
             admin_finding_name(&unrepaired, h->view.members[i].name);
@@ -392,17 +377,6 @@ static void check_repair(const struct gossipd *g, struct health *h)
         admin_finding_add(
             h, HEALTH_DEGRADED, UNSAFE,
             "hints were dropped, and anti-entropy has not repaired all replicas of %s since",
-            admin_finding_names(&unrepaired));
-    if (old.count == 0)
-        return;
-    admin_finding_add(h, HEALTH_OK, SAFE,
-                      "the hints and replicas of %s are unknown: health reports need protocol %u",
-                      admin_finding_names(&old), PROTOCOL_REPORT);
-    if (unrepaired.count > 0)
-        admin_finding_add(
-            h, HEALTH_OK, UNSAFE,
-            "anti-entropy has not yet repaired all replicas of %s since the last restart; "
-            "a round takes about repair_interval",
             admin_finding_names(&unrepaired));
 }
 
@@ -484,7 +458,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
         admin_finding_add(h, HEALTH_DEGRADED, UNSAFE, "a ring change is in progress");
     lost_pages_check(g, poll->names_keys, h);
     check_replicas(h);
-    check_repair(g, h);
+    check_repair(h);
     tombstone_health_check(g, h);
     check_copies(g, h);
     check_balance(h);

@@ -4,7 +4,6 @@
 #include "base/number.h"
 #include "base/table.h"
 #include "core/member/member_datacenter.h"
-#include "core/protocol.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/loss.h"
 
@@ -24,12 +23,12 @@ static void add_report(struct datacenter_report *sum, const struct datacenter_re
     sum->suspends_tombstones |= r->suspends_tombstones;
 }
 
-/* It also covers the nodes that send no report. An upgrade in progress must not change the verdict. */
+/* It also covers the nodes that send no report. */
 static void add_loss(struct health *h, uint8_t dc)
 {
     struct datacenter_report *sum = &h->datacenters[dc].sum;
 
-    if (h->view.groups.db0_linearizable || ring_protocol(&h->view) < PROTOCOL_WATERMARKS)
+    if (h->view.groups.db0_linearizable || ring_protocol(&h->view) == 0)
         return;
     struct loss loss = loss_by_lag(h, 0, 0, dc);
 

@@ -1,7 +1,6 @@
 /* Turns the state of the groups into findings: see admin_health_groups.h. Runs in gossipd. */
 #include "gossipd/health/admin_health_groups.h"
 
-#include "core/protocol.h"
 #include "gossipd/health/admin_finding.h"
 #include "gossipd/health/placement_summary.h"
 #include "gossipd/health/recovery_summary.h"
@@ -19,24 +18,10 @@ static void check_bootstrap(const struct gossipd *g, struct health *h, uint32_t 
 {
     enum health_verdict verdict =
         h->view.groups.db0_linearizable ? HEALTH_UNAVAILABLE : HEALTH_DEGRADED;
-    struct names old = {0};
     char list[GROUP_LIST_TEXT], awaited[WARNING_TEXT];
 
-    for (uint16_t i = 0; i < h->view.member_count; i++) {
-        const struct member *m = &h->view.members[i];
-
-        if (m->state != MEMBER_LEFT && m->protocol != 0 && m->protocol < PROTOCOL_GROUPS)
-            admin_finding_name(&old, m->name);
-    }
     h->groups_failing = all;
     admin_group_list(all, list);
-    if (old.count > 0) {
-        admin_finding_add(
-            h, verdict == HEALTH_DEGRADED ? HEALTH_OK : verdict, SAFE,
-            "%s will be bootstrapped when %s %s protocol %u: upgrade, or raise protocol_max", list,
-            admin_finding_names(&old), old.count == 1 ? "speaks" : "speak", PROTOCOL_GROUPS);
-        return;
-    }
     groups_describe(g, awaited, sizeof awaited);
     if (groups_are_lost(g)) {
         admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE, "no member knows %s: %s", list, awaited);

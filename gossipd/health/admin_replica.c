@@ -31,7 +31,6 @@ void admin_replica_read(const struct gossipd *g, const struct ring_view *view,
         return;
     }
     worker_seg_group(w, group, &out->status);
-    out->status.selective &= ring_protocol(view) >= PROTOCOL_RESTORE_STATE;
     for (uint32_t i = 0; i < out->status.copy_count; i++)
         out->status.copies[i].released &= ring_protocol(view) >= PROTOCOL_RELEASED_MEMBERS;
     out->requests_per_ks = admin_utilization_rate(group, out->status.requests, now_us);

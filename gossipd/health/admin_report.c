@@ -176,7 +176,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
                            .spare_files = UINT32_MAX,
                            .copy = incoming_copy(g),
                            .disk = admin_utilization_disk()};
-    if (view->remote_datacenters > 0 && ring_protocol(view) >= PROTOCOL_MONOTONIC_LOSS) {
+    if (view->remote_datacenters > 0) {
         out->mono_ms = clock_mono_us() / 1000;
         out->least_w = least_write_quorum(&g->conf);
     }
@@ -210,7 +210,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_LOST_DATA;
     if (sums[CTR_commands_refused_recently] != 0)
         out->problems |= REPORT_REFUSED;
-    if (sums[CTR_store_restoring] != 0 && ring_protocol(view) >= PROTOCOL_RESTORE_STATE)
+    if (sums[CTR_store_restoring] != 0)
         out->problems |= REPORT_RESTORING;
     const struct node_view *node = admin_report_node(g);
 
@@ -315,22 +315,11 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
     if (g->view.epoch != 0)
         ring_index_build(&g->view, g->view.n, &index);
     make_report(g, &g->view, &index, &r);
-    if (to->protocol < PROTOCOL_CERTIFICATES)
-        r.problems &= ~(uint32_t)REPORT_CERTIFICATES;
-    if (ring_protocol(&g->view) < PROTOCOL_LOST_PAGES)
-        r.problems &= ~(uint32_t)REPORT_LOST_PAGES;
     if (ring_protocol(&g->view) < PROTOCOL_MISSING_FILES)
         r.problems &= ~(uint32_t)REPORT_LOST_DATA;
-    if (to->protocol < PROTOCOL_SHARDS)
-        r.sharded = 0;
-    if (to->protocol < PROTOCOL_RELOAD_REPORT ||
-        g->members.row[0].m.protocol < PROTOCOL_RELOAD_REPORT)
-        r.problems &= ~(uint32_t)(REPORT_RELOAD_FAILED | REPORT_DISK_SLOW | REPORT_REFUSED);
-    if (to->protocol >= PROTOCOL_DEGRADED_NODES && g->view.self < g->view.member_count &&
+    if (g->view.self < g->view.member_count &&
         g->view.members[g->view.self].degraded != DEGRADED_NO)
         r.problems |= REPORT_DEGRADED;
-    for (uint8_t dc = 1; dc < datacenter_count(&g->view); dc++)
-        r.datacenters[dc].lag_unknown &= to->protocol >= PROTOCOL_WATERMARKS;
     size_t datacenter_bytes =
         datacenter_report_encode(&g->view, r.datacenters, r.unreachable, datacenters);
 
@@ -347,8 +336,6 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
         if (r.replicas[db].state == GROUP_ABSENT)
             continue;
         groups |= 1u << db;
-        r.replicas[db].loading &= to->protocol >= PROTOCOL_LOADING;
-        r.replicas[db].counting |= to->protocol < PROTOCOL_SIZES;
         replicas[db] = (struct report_replica){r.requests_per_ks[db], r.replicas[db]};
         list[count++] = admin_replica_encode(&replicas[db], group_of(db), sequence, members[db]);
     }
@@ -484,8 +471,8 @@ static bool is_awaited(const struct gossipd *g, const struct report_poll *poll, 
 {
     const struct member *m = &g->view.members[member];
 
-    return member != g->view.self && report_is_expected(m) && m->protocol >= PROTOCOL_REPORT &&
-           g->members.row[0].m.protocol >= PROTOCOL_REPORT && admin_report_of(poll, &m->id) == NULL;
+    return member != g->view.self && report_is_expected(m) && m->protocol != 0 &&
+           admin_report_of(poll, &m->id) == NULL;
 }
 
 /* The worst that any worker has with each member. */

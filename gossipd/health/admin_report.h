@@ -23,22 +23,19 @@ enum report_problem {
     REPORT_STALLED = 1 << 2,    /* a worker's event loop does not run */
     REPORT_CONNECTING = 1 << 3, /* a link to a live member is not up */
     REPORT_DISK_FULL = 1 << 4,
-    /* The rest are sent from PROTOCOL_RELOAD_REPORT on. */
     REPORT_RELOAD_FAILED = 1 << 5, /* the last reload */
     REPORT_DISK_SLOW = 1 << 6,     /* a recent sync has outlasted request_timeout */
     REPORT_REFUSED = 1 << 7,       /* it has recently refused a command that Redis would run */
-    /* From PROTOCOL_DEGRADED_NODES on. */
-    REPORT_DEGRADED = 1 << 8, /* it has a bad disk, network or link; for other data centres */
-    /* From PROTOCOL_CERTIFICATES on. */
+    REPORT_DEGRADED = 1 << 8,      /* it has a bad disk, network or link; for other data centres */
     REPORT_CERTIFICATE_EXPIRES = 1 << 13, /* within four weeks */
     REPORT_CERTIFICATE_OVERDUE = 1 << 14, /* it should have been renewed by now */
     REPORT_CERTIFICATE_EXPIRED = 1 << 15,
     REPORT_CERTIFICATES = 7 << 13,
-    REPORT_RESTORING = 1 << 20,      /* it stores the marker key; from PROTOCOL_RESTORE_STATE on */
-    REPORT_LOST_PAGES = 1 << 21,     /* of a large collection; from PROTOCOL_LOST_PAGES on */
+    REPORT_RESTORING = 1 << 20,      /* it stores the marker key */
+    REPORT_LOST_PAGES = 1 << 21,     /* of a large collection */
     REPORT_LOST_DATA = 1 << 28,      /* see data_loss_host.h; from PROTOCOL_MISSING_FILES on */
-    REPORT_NEAR_MAP_SIZE = 1 << 24,  /* see REPORT_MAP_SIZE_PERCENT; older nodes ignore it */
-    REPORT_DISK_UNREADABLE = 1 << 16 /* a read hangs or has just failed; older nodes ignore it */
+    REPORT_NEAR_MAP_SIZE = 1 << 24,  /* see REPORT_MAP_SIZE_PERCENT */
+    REPORT_DISK_UNREADABLE = 1 << 16 /* a read hangs or has just failed */
 };
 
 /* Health warns once a partition uses so much of map_size. Writes are refused from 87.5 % at the earliest. */
@@ -49,12 +46,12 @@ struct report {
     uint32_t problems;    /* enum report_problem */
     uint32_t out_of_sync; /* replicas that are incomplete, stale or not open */
     uint64_t hints;       /* held by the member */
-    uint32_t in_sync;     /* replicas; 0 before PROTOCOL_SIZES */
+    uint32_t in_sync;     /* replicas */
     uint64_t keys, bytes; /* in those */
     uint64_t saved_bytes; /* the part of `bytes` that compression saves */
     uint64_t tombstones;
-    uint32_t spare_files; /* the least clients_capacity of its workers; 0 before PROTOCOL_SHARDS */
-    struct disk_utilization disk; /* likewise */
+    uint32_t spare_files; /* the least clients_capacity of its workers */
+    struct disk_utilization disk;
     /* Seconds since every replica of the member was last repaired against every other replica.
      * REPORT_NEVER: not since its start. */
     uint32_t repair_age_s;
@@ -65,9 +62,8 @@ struct report {
     struct datacenter_report datacenters[LIMIT_DATACENTERS];
     uint32_t vnodes, vnodes_done; /* see struct datacenter_stats */
     uint32_t superseded;          /* a bit for each database of which it keeps a superseded copy */
-    /* Both are 0 before PROTOCOL_MONOTONIC_LOSS. */
-    uint64_t mono_ms; /* the member's monotonic clock, when it made the report */
-    uint8_t least_w;  /* the lowest write quorum of its keys in database 0 */
+    uint64_t mono_ms;             /* the member's monotonic clock, when it made the report */
+    uint8_t least_w;              /* the lowest write quorum of its keys in database 0 */
     struct report_copy {
         uint64_t done_bytes, left_bytes;
         uint32_t restarts;

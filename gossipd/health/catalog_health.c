@@ -40,7 +40,7 @@ static bool has_lost_majority(const struct catalog_status *s)
 
 static bool awaits_order(const struct health *h)
 {
-    return h->catalog.status.era == 0 && ring_protocol(&h->view) >= PROTOCOL_ORDERED_CATALOG;
+    return h->catalog.status.era == 0 && ring_protocol(&h->view) != 0;
 }
 
 static bool stays(const struct member *m)

@@ -16,8 +16,8 @@
 struct datacenter_report {
     uint64_t lag_ms, objects, bytes, sync_age_ms;
     bool cut_off, overflowed, counting, suspends_tombstones;
-    bool listed;      /* in the sender's view; otherwise all is zero */
-    bool lag_unknown; /* sent from PROTOCOL_WATERMARKS on */
+    bool listed; /* in the sender's view; otherwise all is zero */
+    bool lag_unknown;
 };
 
 /* `reports` is by data centre, and `unreachable` has a bit for each member of `v`. Returns the length. */

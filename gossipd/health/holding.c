@@ -2,7 +2,6 @@
 #include "gossipd/health/holding.h"
 
 #include "base/log.h"
-#include "core/protocol.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -60,10 +59,7 @@ static void find_gaps(const struct health *h, struct gaps *gaps)
 /* A node with an empty disk sees no gap in the groups and shards that it has not heard of. */
 static bool knows_groups(struct holding *s, const struct health *h)
 {
-    uint8_t protocol = ring_protocol(&h->view);
-
-    if (admin_group_all(&h->view) != 0 && h->view.groups.founding == 0 &&
-        (protocol == 0 || protocol >= PROTOCOL_GROUPS))
+    if (admin_group_all(&h->view) != 0 && h->view.groups.founding == 0)
         return lack(s, "this node does not know the linearizable databases yet");
     for (uint32_t db = 0; db < LIMIT_DATABASES; db++) {
         const struct group_status *best = h->groups[group_of(db).number].best;
@@ -138,7 +134,7 @@ static bool has_all_voters_for_users(const struct health *h)
 {
     const struct catalog_status *c = &h->catalog.status;
 
-    return ring_protocol(&h->view) < PROTOCOL_ORDERED_CATALOG ||
+    return ring_protocol(&h->view) == 0 ||
            (h->catalog.is_published && c->era > 0 && c->voters_up == c->voter_count);
 }
 

@@ -4,7 +4,6 @@
 #include "base/check.h"
 #include "base/number.h"
 #include "base/table.h"
-#include "core/protocol.h"
 #include "gossipd/health/admin_health_datacenters.h"
 
 static const struct loss nothing = {.kind = LOSS_NOTHING}, unknown = {.kind = LOSS_UNKNOWN},
@@ -88,7 +87,7 @@ static struct loss loss_of_shipping(const struct health *h, uint8_t from, uint8_
 
     if (!datacenter_serves(&v->datacenters[to]))
         return everything;
-    if (ring_protocol(v) < PROTOCOL_WATERMARKS || epoch_of(v, from) == 0)
+    if (ring_protocol(v) == 0 || epoch_of(v, from) == 0)
         return unknown;
     for (uint16_t i = 0; i < ring_node_count(v); i++) {
         if (v->members[i].site == from && v->members[i].state != MEMBER_LEFT)

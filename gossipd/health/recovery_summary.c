@@ -2,7 +2,6 @@
 #include "gossipd/health/recovery_summary.h"
 
 #include "base/table.h"
-#include "core/protocol.h"
 #include "gossipd/health/admin_finding.h"
 
 #define TEXT_BYTES 256
@@ -19,8 +18,7 @@ static enum progress progress_of(const struct health *h, uint32_t databases, uin
     uint32_t shards = group_shards(&h->view, database), eras = 0;
     bool repairs = false;
 
-    if (!(databases >> database & 1) || shards == 1 ||
-        ring_protocol(&h->view) < PROTOCOL_SHARD_RECOVERY)
+    if (!(databases >> database & 1) || shards == 1 || ring_protocol(&h->view) == 0)
         return NOT_APPLICABLE;
     for (uint32_t shard = 0; shard < shards; shard++) {
         const struct group_status *best = h->groups[group_of_shard(database, shard).number].best;

@@ -144,7 +144,7 @@ static void send_entry(struct gossipd *g, const struct member *to,
     uint8_t times[TIMES_BYTES];
     const struct gossip m = message_of(entry, times);
 
-    if (to->state < MEMBER_FAULTY && to->protocol >= PROTOCOL_ARCHIVE_LIST)
+    if (to->state < MEMBER_FAULTY)
         host->send(host->arg, to->address, to->gossip_port, &m, 1, 1);
 }
 

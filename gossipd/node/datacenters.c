@@ -5,7 +5,6 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "core/member/member_datacenter.h"
-#include "core/protocol.h"
 #include "core/ring/datacenter.h"
 #include "gossipd/node/gossipd.h"
 
@@ -116,7 +115,7 @@ static uint32_t unshipped_ms(struct gossipd *g)
     datacenters_map_repair(g);
     datacenters_read_stats(g, &g->view, stats);
     for (uint8_t dc = 1; dc < datacenter_count(&g->view); dc++) {
-        if (stats[dc].lag_unknown && ring_protocol(&g->view) >= PROTOCOL_WATERMARKS)
+        if (stats[dc].lag_unknown)
             return UINT32_MAX;
         lag_ms = max_u64(lag_ms, stats[dc].lag_ms);
     }
@@ -139,19 +138,13 @@ void datacenters_step(struct gossipd *g)
 void datacenters_open(struct gossipd *g)
 {
     const struct membership *m = &g->members;
-    bool named = m->ring.datacenter.id != 0 || g->conf.node.datacenter[0] != 0;
 
     g->datacenters.logged = m->datacenters.list;
     /* A digest may leave before the first step. */
-    if (m->datacenters.list.count > 1 && g->conf.cluster.protocol_max >= PROTOCOL_WATERMARKS)
+    if (m->datacenters.list.count > 1)
         g->members.datacenters.unshipped_ms = UINT32_MAX;
     if (member_datacenter_state(m) == DATACENTER_REMOVED)
         refuse_removed(g);
-    if (named && g->conf.cluster.protocol_max < PROTOCOL_DATACENTERS)
-        child_give_up(&g->child, CHILD_EXIT_REFUSED,
-                      "a data centre with a name needs protocol %u, but the configuration says "
-                      "protocol_max = %u: raise or remove it",
-                      PROTOCOL_DATACENTERS, g->conf.cluster.protocol_max);
 }
 
 /* What is wrong between this node and another one, or NULL. */

@@ -321,8 +321,7 @@ static unsigned name_members(const struct gossipd *g, enum group_bootstrap_wait 
 
 bool groups_describe(const struct gossipd *g, char *text, size_t size)
 {
-    static const char *const awaited[] = {[BOOTSTRAP_WAITS_PROTOCOL] = "to speak protocol 3",
-                                          [BOOTSTRAP_WAITS_DOWN] = "to come back or be removed",
+    static const char *const awaited[] = {[BOOTSTRAP_WAITS_DOWN] = "to come back or be removed",
                                           [BOOTSTRAP_WAITS_DATABASES] =
                                               "to use the same [cluster] databases as this node",
                                           [BOOTSTRAP_WAITS_ANSWER] = "to finish the next step"};
@@ -344,7 +343,7 @@ bool groups_describe(const struct gossipd *g, char *text, size_t size)
                                                 : "this data centre to join the cluster");
         return false;
     }
-    for (unsigned why = BOOTSTRAP_WAITS_PROTOCOL; why <= BOOTSTRAP_WAITS_ANSWER; why++) {
+    for (unsigned why = BOOTSTRAP_WAITS_DOWN; why <= BOOTSTRAP_WAITS_ANSWER; why++) {
         if (name_members(g, (enum group_bootstrap_wait)why, names, sizeof names) > 0) {
             snprintf(text, size, "waiting for %s %s", names, awaited[why]);
             return false;
@@ -370,7 +369,6 @@ void groups_warnings(struct gossipd *g, warning_fn *each, void *arg)
                  rival->m.name);
         each(arg, WARNING_SPLIT_BRAIN, text);
     }
-    shards_warnings(g, each, arg);
     if (f->job_error == 0 || group_bootstrap_id(f) != 0)
         return;
     if (f->job_error == -ERR_EXISTS)

@@ -45,7 +45,7 @@ bool groups_are_lost(const struct gossipd *g);
 void groups_force(struct gossipd *g);
 
 /* Are the groups bootstrapped? If not, `text` says what the bootstrap waits for, and names the members:
- * "waiting for db3 to speak protocol 3". group_bootstrap_waits_for() gives the reason for each member. */
+ * "waiting for db3 to finish the next step". group_bootstrap_waits_for() gives the reason for each member. */
 bool groups_describe(const struct gossipd *g, char *text, size_t size);
 
 void groups_warnings(struct gossipd *g, warning_fn *each, void *arg);

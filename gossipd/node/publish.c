@@ -135,23 +135,10 @@ static unsigned count_members(const struct ring_view *v)
     return members;
 }
 
-/* An older node gives numeric addresses. A client that asks several nodes would take two spellings for two masters. */
-static void hide_endpoints_during_upgrade(struct ring_view *v)
-{
-    bool has_older = false;
-
-    for (const struct member *m = v->members; m < v->members + v->member_count; m++)
-        has_older |=
-            m->state != MEMBER_LEFT && m->protocol != 0 && m->protocol < PROTOCOL_CLIENT_ENDPOINTS;
-    for (uint16_t i = 0; has_older && i < v->member_count; i++)
-        v->members[i].client = (struct member_client){0};
-}
-
 static void fill_ring_view(struct gossipd *g)
 {
     member_view(&g->members, &g->view);
     member_upgrade_fill_view(&g->members, &g->view);
-    hide_endpoints_during_upgrade(&g->view);
     groups_fill_view(g, &g->view.groups);
     shards_fill_view(g, &g->view);
     failover_host_fill_view(g, &g->view);
@@ -189,7 +176,6 @@ void gossipd_publish_ring(struct gossipd *g)
     uint64_t epoch = g->view.epoch;
 
     fill_ring_view(g);
-    tls_context_raise_protocol(g->tls, g->view.protocol_min);
     g->view.clock_ms = g->clock_ms;
     gossipd_publish_view(g);
     shards_published(g, &g->view);

@@ -3,6 +3,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "gossipd/node/gossipd.h"
+#include "gossipd/node/migrate.h"
 #include "store/fs/file.h"
 #include "store/fs/ring_file.h"
 
@@ -68,11 +69,13 @@ void gossipd_save_last(struct gossipd *g)
     buf_free(&g->saving);
 }
 
-static void restore(struct gossipd *g, const struct gossip *m)
+static void restore(struct gossipd *g, struct gossip *m)
 {
     static const struct member_endpoint nowhere = {.address = "saved"};
     static const struct node_id nobody;
 
+    if (m->kind == GOSSIP_NEWS)
+        migrate_saved_member(&m->u.NEWS);
     if (m->kind == GOSSIP_NEWS && g->upgrade.last_offer == 0)
         g->upgrade.last_offer = m->u.NEWS.protocol;
     /* Through the same checks as if somebody had said it. */

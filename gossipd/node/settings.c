@@ -129,12 +129,6 @@ static struct peer *peer_of(struct gossipd *g, const struct member_row *row)
     return p;
 }
 
-static bool is_comparable(const struct gossipd *g, const struct member_row *row)
-{
-    return row->m.state < MEMBER_FAULTY && row->m.protocol >= PROTOCOL_SETTINGS &&
-           g->members.row[0].m.protocol >= PROTOCOL_SETTINGS;
-}
-
 /* The hash of the peer's settings, if this node needs to hear no more about them; else 0. */
 static uint64_t known_hash(const struct settings *s, const struct peer *p)
 {
@@ -170,7 +164,7 @@ void settings_tick(struct gossipd *g)
         struct peer *p = peer_of(g, row);
         bool settled = known_hash(s, p) != 0 && p->has_ours == s->hash;
 
-        if (!is_comparable(g, row) || (settled && s->tick < p->sent_tick + REFRESH_TICKS))
+        if (row->m.state >= MEMBER_FAULTY || (settled && s->tick < p->sent_tick + REFRESH_TICKS))
             continue;
         send_settings(g, &row->m, p);
         sent++;
@@ -302,7 +296,8 @@ void settings_warnings(struct gossipd *g, warning_fn *each, void *arg)
         const struct peer *p = peer_of(g, row);
         struct difference d = {.remote = member_is_remote(&g->members, row)};
 
-        if (!is_comparable(g, row) || p->hash == s->hash || p->hash != p->text_hash || p->hash == 0)
+        if (row->m.state >= MEMBER_FAULTY || p->hash == s->hash || p->hash != p->text_hash ||
+            p->hash == 0)
             continue;
         compare(slice_of(s->text, s->len), buf_slice(&p->text), &d);
         if (d.count == 0)

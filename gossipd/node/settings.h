@@ -1,8 +1,7 @@
 /* Compares the [cluster] and [prefix] settings of members. Runs in gossipd.
  *
  * Each node sends the hash of its settings to a few members every second, in turn. When the hashes of two
- * nodes differ, each sends the other its settings once, as text, so that both can name the difference.
- * Members that speak an older protocol than PROTOCOL_SETTINGS are not compared. */
+ * nodes differ, each sends the other its settings once, as text, so that both can name the difference. */
 #ifndef CLOCKWISE_GOSSIPD_NODE_SETTINGS_H
 #define CLOCKWISE_GOSSIPD_NODE_SETTINGS_H
 

@@ -216,23 +216,3 @@ void shards_fill_view(const struct gossipd *g, struct ring_view *view)
         view->rotation[db] = map->founding == view->groups.founding ? map->rotation[db] : 0;
     }
 }
-
-/* Such a node can only have joined at the moment at which the first shards were announced. */
-void shards_warnings(const struct gossipd *g, warning_fn *each, void *arg)
-{
-    const struct membership *m = &g->members;
-    char text[WARNING_TEXT];
-
-    for (uint16_t i = 1; m->protocol_floor != 0 && i < m->count; i++) {
-        const struct member *who = &m->row[i].m;
-
-        if (who->protocol >= m->protocol_floor || !member_in_ring(m, &who->id))
-            continue;
-        snprintf(text, sizeof text,
-                 "%s speaks protocol %u, but the sharded databases need protocol %u: upgrade or "
-                 "remove it",
-                 who->name, who->protocol, m->protocol_floor);
-        each(arg, WARNING_SETTINGS, text);
-        return;
-    }
-}

@@ -17,7 +17,7 @@
 struct gossipd;
 struct control_SHARDS;
 
-/* Load the map, after the founding record. Exits if it has shards and this node may not speak their protocol. Blocks. */
+/* Load the map, after the founding record. Blocks. */
 void shards_open(struct gossipd *g);
 void shards_close(struct gossipd *g);
 
@@ -45,7 +45,5 @@ bool shards_are_known_to(const struct gossipd *g, const struct node_id *node);
 
 /* Fill in view->shards, for view->groups. */
 void shards_fill_view(const struct gossipd *g, struct ring_view *view);
-
-void shards_warnings(const struct gossipd *g, warning_fn *each, void *arg);
 
 #endif

@@ -28,7 +28,6 @@ void upgrade_host_open(struct gossipd *g)
     member_upgrade_begin(&g->members, h->saved.state, h->last_offer);
     if (!is_allowed(g, why, sizeof why))
         child_give_up(&g->child, CHILD_EXIT_REFUSED, "%s", why);
-    h->at_start = g->members.upgrade.state.reached;
 }
 
 void upgrade_host_prepare(struct gossipd *g)
@@ -45,10 +44,7 @@ int upgrade_host_write(struct gossipd *g)
 {
     struct upgrade_host *h = &g->upgrade;
     uint8_t reached = h->saving.state.reached;
-    /* The guards stop all releases up to 0.4.0 alike. So below PROTOCOL_UPGRADE_HOLD they wait until the directory has
-     * outgrown the release that wrote it. */
-    bool needs_guards =
-        reached >= PROTOCOL_UPGRADE_HOLD || (h->at_start != 0 && reached > h->at_start);
+    bool needs_guards = reached != 0;
     bool has_changed = !upgrade_state_equal(h->saving.state, h->saved.state) ||
                        h->saving.began_ms != h->saved.began_ms;
 

@@ -10,7 +10,6 @@ struct gossipd;
 struct upgrade_host {
     struct protocol_record saved, saving;
     uint8_t last_offer; /* this node's, in the saved ring */
-    uint8_t at_start;   /* the version that the directory had reached; 0: it was new */
     bool guarded;       /* this process has made or verified the guards */
     int status;         /* of the last write */
 };

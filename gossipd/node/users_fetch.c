@@ -23,23 +23,14 @@ static bool is_live_member(const struct membership *m, const struct ring_view *v
     return in_ring || (view->epoch == 0 && row->ring_epoch != 0);
 }
 
-static bool speaks(const struct membership *m, const struct member_row *row)
-{
-    return m->row[0].m.protocol >= PROTOCOL_USERS_COPY && row->m.protocol >= PROTOCOL_USERS_COPY;
-}
-
 static void review_sources(struct users_fetch *f, const struct membership *m,
                            const struct ring_view *view, uint64_t now_us)
 {
     unsigned sources = 0;
 
-    f->reaches_cluster = false;
-    for (const struct member_row *row = m->row; row < m->row + m->count; row++) {
-        if (!is_live_member(m, view, row))
-            continue;
-        f->reaches_cluster = true;
-        sources += speaks(m, row);
-    }
+    for (const struct member_row *row = m->row; row < m->row + m->count; row++)
+        sources += is_live_member(m, view, row);
+    f->reaches_cluster = sources > 0;
     if (sources == 0) {
         f->progress_us = 0;
         f->is_expected = false;
@@ -59,7 +50,7 @@ static void query_next(struct users_fetch *f, const struct membership *m,
         f->last_row = (uint16_t)((f->last_row + 1) % m->count);
         const struct member_row *row = &m->row[f->last_row];
 
-        if (!is_live_member(m, view, row) || !speaks(m, row))
+        if (!is_live_member(m, view, row))
             continue;
         const struct gossip query = {.kind = GOSSIP_USERS_QUERY,
                                      .u.USERS_QUERY.sequence = ++f->sequence};

@@ -23,7 +23,7 @@ struct users_fetch {
     uint64_t next_us;  /* of the next message */
     uint16_t last_row; /* that was queried */
 
-    bool reaches_cluster;   /* a member is alive, whatever protocol it speaks */
+    bool reaches_cluster;   /* a member is alive */
     bool is_expected;       /* live members may yet supply a copy */
     uint64_t progress_us;   /* when they appeared, or sent the last page; 0: there are none */
     unsigned declined;      /* answers in a row that had no version */

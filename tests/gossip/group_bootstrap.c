@@ -69,9 +69,10 @@ struct world {
     struct voter voter[VOTERS];
     unsigned voter_count, jobs_done;
     uint64_t published; /* the cluster's id */
-    bool unmarked;      /* nodes with keys send rings as protocol 5 does: without the founding ID */
-    bool forced;        /* an administrator has given up the groups */
-    unsigned stranger;  /* the node that may bootstrap groups of its own; NODES: none */
+    bool
+        unmarked; /* nodes with keys have rings as release 0.1.0 saved them: without the founding ID */
+    bool forced;       /* an administrator has given up the groups */
+    unsigned stranger; /* the node that may bootstrap groups of its own; NODES: none */
     const char *failure;
     struct ring_view view;
     struct ring_index index;
@@ -279,8 +280,6 @@ static unsigned host_send(void *arg, const char *address, uint16_t port, const s
 
     if (to < 0)
         return 1;
-    REQUIRE(w, w->kit.node[to].m.row[0].m.protocol >= PROTOCOL_GROUPS,
-            "a bootstrap message is sent to a node that does not speak protocol 3");
     ASSERT(letter.message.voters.len <= sizeof letter.voters);
     memcpy(letter.proposer, letter.message.proposer.data, NODE_ID_BYTES);
     memcpy(letter.voters, letter.message.voters.data, letter.message.voters.len);
@@ -541,27 +540,6 @@ static void power_cuts(struct world *w)
     require_bootstrapped(w, 0);
 }
 
-static void upgrade(struct world *w)
-{
-    unsigned first = (unsigned)draw(w, 3);
-
-    for (unsigned i = 0; i < 3; i++) {
-        w->kit.node[i].self.protocol = PROTOCOL_GROUPS - 1;
-        w->kit.node[i].self.protocol_oldest = PROTOCOL_OLDEST;
-    }
-    start_cluster(w, 3);
-    for (unsigned k = 0; k < 3; k++) {
-        unsigned i = (first + k) % 3;
-
-        run(w, 5 * SECOND);
-        REQUIRE(w, w->jobs_done == 0, "a node writes to its disk while a member speaks protocol 2");
-        stop(w, i);
-        w->kit.node[i].self.protocol = PROTOCOL_GROUPS;
-        start(w, i);
-    }
-    require_bootstrapped(w, 0);
-}
-
 /* The seed nodes bootstrap nothing while they disagree. A node that comes later and disagrees exits. */
 static void other_databases(struct world *w)
 {
@@ -693,7 +671,7 @@ static unsigned start_with_spares(struct world *w)
     return members;
 }
 
-/* One plan replaces up to all nodes. The old ones run an older release, or die, or both. */
+/* One plan replaces up to all nodes. The old ones have unmarked rings, or die, or both. */
 static void nodes_are_replaced(struct world *w)
 {
     w->unmarked = draw(w, 2);
@@ -742,22 +720,6 @@ static void all_records_are_lost(struct world *w)
     require_bootstrapped(w, 0);
 }
 
-/* Releases before protocol 6 leave the founding ID out of their ring, and do not learn it from former members. */
-static void old_nodes_cannot_replace_all(struct world *w)
-{
-    for (unsigned i = 0; i < NODES; i++) {
-        w->kit.node[i].self.protocol = PROTOCOL_FOUNDED_RING - 1;
-        w->kit.node[i].self.protocol_oldest = PROTOCOL_OLDEST;
-    }
-    unsigned members = start_with_spares(w);
-    const struct ring_change change = {
-        .kind = RING_REPLACE, .node = w->kit.node[0].self.id, .with = w->kit.node[members].self.id};
-    struct member_plan plan;
-
-    REQUIRE(w, (member_commit_list(&w->kit.node[0].m, &change, 1, &plan) == 0) == (members > 1),
-            "older nodes may replace some members, but not all");
-}
-
 static const char *run_scenario(void (*scenario)(struct world *w), uint64_t seed)
 {
     static struct world world;
@@ -795,13 +757,11 @@ bool group_bootstrap_check(uint64_t seed, unsigned runs)
     } scenarios[] = {
         {"faults at birth", faults_at_birth, 10},
         {"power cuts", power_cuts, 1},
-        {"upgrade", upgrade, 1},
         {"other databases", other_databases, 1},
         {"one node grows to three", start_alone_and_grow, 1},
         {"seedless node is wiped", seedless_node_is_wiped, 1},
         {"nodes are replaced", nodes_are_replaced, 5},
         {"all records are lost", all_records_are_lost, 1},
-        {"old nodes cannot replace all", old_nodes_cannot_replace_all, 1},
     };
 
     for (size_t i = 0; i < sizeof scenarios / sizeof scenarios[0]; i++) {

@@ -4,8 +4,8 @@
 #include "tests/unit/kit/member_kit.h"
 
 #define NODES     4
-#define OLD       (PROTOCOL_UPGRADE_HOLD - 1)
-#define NEW       PROTOCOL_UPGRADE_HOLD
+#define OLD       PROTOCOL_OLDEST
+#define NEW       PROTOCOL_NEWEST
 #define TICK_US   (SECOND / 10)
 #define SETTLE_US (40 * SECOND)
 
@@ -53,15 +53,13 @@ static void check_view(struct world *w, unsigned i)
         require(w, w->host[k].saved.reached == NEW, "a member has not stored the version in force");
 }
 
-/* What gossipd does. An old build never calls member_upgrade_begin(), so its digests say nothing of upgrades. */
+/* What gossipd does. */
 static void save_and_publish(struct world *w, unsigned i)
 {
     struct membership *m = &w->kit.node[i].m;
     struct host *h = &w->host[i];
-    bool is_new = w->kit.node[i].self.protocol == NEW;
 
-    if (is_new)
-        member_upgrade_step(m);
+    member_upgrade_step(m);
     require(w, !w->is_held || m->upgrade.state.reached <= OLD, "a held cluster has moved on");
     if (draw(w, 3) != 0)
         return;
@@ -69,8 +67,6 @@ static void save_and_publish(struct world *w, unsigned i)
     h->last_offer = m->row[0].m.protocol;
     buf_clear(&h->ring);
     member_tell_all(m, kit_append, &h->ring);
-    if (!is_new)
-        return;
     h->saved = m->upgrade.state;
     member_upgrade_stored(m, h->saved.reached);
     check_view(w, i);
@@ -109,8 +105,7 @@ static void restart(struct world *w, unsigned i, uint8_t build)
     kit_boot(&w->kit, i);
     while (in.len > 0 && msg_codec_next_gossip(&in, &g) == 0)
         member_receive(&n->m, &nobody, &nowhere, &g, w->kit.now_us);
-    if (build == NEW)
-        member_upgrade_begin(&n->m, h->saved, h->last_offer);
+    member_upgrade_begin(&n->m, h->saved, h->last_offer);
     h->has_changed = true;
 }
 
@@ -124,7 +119,7 @@ static void disturb(struct world *w, bool with_orders)
             n->up = false;
         else if (fault <= 2)
             n->side = draw(w, 4) == 0;
-        else if (fault <= 4 && with_orders && n->up && n->self.protocol == NEW)
+        else if (fault <= 4 && with_orders && n->up)
             member_upgrade_order(&n->m, draw(w, 2) ? 0 : n->m.upgrade.state.in_force);
         else
             restart(w, i, draw(w, 5) == 0 ? OLD : NEW);
@@ -176,7 +171,7 @@ static void run_upgrade(struct world *w)
 
     /* A disk is restored from before the upgrade. */
     w->kit.loss = 0;
-    w->host[0].saved.reached = OLD;
+    w->host[0].saved.reached = w->host[0].saved.in_force = w->host[0].published = OLD;
     w->kit.node[0].up = false;
     for (unsigned i = 0; i < NODES; i++)
         w->host[i].has_changed = false;

@@ -4,6 +4,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/protocol.h"
 #include "workers/client/spread.h"
 #include "workers/linearizable/database/database.h"
 #include "workers/resp/packed.h"

@@ -84,17 +84,13 @@ static bool proves(const char *secret, const struct msg_HELLO *h, enum link_role
     return mac_equal(proof, h->proof.data, MAC_BYTES);
 }
 
-int link_hello_verify(const struct link_set *s, const struct wire *w, const struct msg_HELLO *h,
-                      enum link_role role, const uint8_t *caller_nonce, const uint8_t *called_nonce,
-                      const char **why)
+int link_hello_verify(const struct link_set *s, const struct msg_HELLO *h, enum link_role role,
+                      const uint8_t *caller_nonce, const uint8_t *called_nonce, const char **why)
 {
     if (s->conf.secret[0] == 0)
         return 0;
     if (!proves(s->conf.secret, h, role, caller_nonce, called_nonce) &&
         !proves(s->conf.alternate, h, role, caller_nonce, called_nonce))
         return refuse(-ERR_DENIED, WIRE_WHY_SECRET, why);
-    /* The proof covers the peer's protocol range, so a relay cannot make the peer look older. */
-    if (wire_downgraded(w, protocol_common(s->conf.protocol, protocol_unpack(h->protocol))))
-        return refuse(-ERR_DENIED, WIRE_WHY_DOWNGRADE, why);
     return 0;
 }

@@ -252,9 +252,8 @@ int link_hello_append(const struct link_set *s, struct buf *out, enum link_role 
 int link_hello_check(const struct link_set *s, const struct msg_HELLO *h, const char **why);
 /* Does it prove to know the secret, and is the wire bound to that proof where both nodes can do so?
  * -ERR_DENIED, with a reason. */
-int link_hello_verify(const struct link_set *s, const struct wire *w, const struct msg_HELLO *h,
-                      enum link_role role, const uint8_t *caller_nonce, const uint8_t *called_nonce,
-                      const char **why);
+int link_hello_verify(const struct link_set *s, const struct msg_HELLO *h, enum link_role role,
+                      const uint8_t *caller_nonce, const uint8_t *called_nonce, const char **why);
 
 /* link_set.c */
 uint16_t link_set_member(const struct link_set *s, const struct node_id *id);

@@ -134,7 +134,7 @@ static int admit(struct inlink *i, const struct msg_HELLO *h, const char **why)
         h->incarnation != i->incarnation || h->to_worker != s->conf.worker ||
         memcmp(h->nonce.data, i->their_nonce, LINK_NONCE) != 0)
         return -ERR_DENIED;
-    rc = link_hello_verify(s, &i->wire, h, LINK_CALLER, i->their_nonce, i->nonce, why);
+    rc = link_hello_verify(s, h, LINK_CALLER, i->their_nonce, i->nonce, why);
     if (rc != 0)
         return rc;
     i->known = true;

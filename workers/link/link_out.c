@@ -384,7 +384,7 @@ static int finish_greeting(struct link *l, const struct msg *m)
         (memcmp(h->node.data, l->member->id.b, NODE_ID_BYTES) != 0 || h->worker != l->worker))
         rc = -ERR_DENIED; /* somebody else lives there now */
     if (rc == 0)
-        rc = link_hello_verify(s, &l->wire, h, LINK_CALLED, l->nonce, h->nonce.data, &why);
+        rc = link_hello_verify(s, h, LINK_CALLED, l->nonce, h->nonce.data, &why);
     if (why != NULL)
         log_refusal(l, "authentication", why);
     if (rc == 0)

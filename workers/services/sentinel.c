@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/glob.h"
+#include "core/protocol.h"
 #include "core/ring/endpoint.h"
 #include "workers/client/conn.h"
 

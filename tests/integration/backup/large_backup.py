@@ -80,17 +80,6 @@ def an_interrupted_restore_of_large_collections_is_repeated() -> None:
 
 
 @case
-def a_hash_that_was_saved_inline_keeps_its_order() -> None:
-    fields = rng.sample(range(2000), 2000)
-    old = Cluster(nodes=1, workers=1, options=[*OPTIONS, "protocol_max=7"])
-    write(old.port(1), 0, adding("HSET", "hash", fields))
-    tool(old.port(1), "backup", path("inline"))
-    old.destroy()
-    tool(TO, "restore", "--replace", path("inline"))
-    equal(list(map(int, call(TO, 0, "HKEYS", "hash"))), fields)
-
-
-@case
 def hashes_and_sets_keep_their_order_in_backups_and_points() -> None:
     def order(port: int) -> list[Any]:
         return [call(port, 0, "HKEYS", "fields"), call(port, 0, "SMEMBERS", "members")]
@@ -271,10 +260,11 @@ def concurrent_siblings_are_joined() -> None:
 
 @case
 def writes_that_only_the_patch_of_a_fallback_holds_are_saved() -> None:
-    # With a later protocol, fallbacks copy sets of this size.
-    nodes = Cluster(nodes=4, workers=1, options=[*OPTIONS, *SLOW_REPAIR, "protocol_max=8"])
+    nodes = Cluster(nodes=4, workers=1, options=[*OPTIONS, *SLOW_REPAIR])
+    ballast = {10**3999 + i for i in range(600)}  # fallbacks copy smaller sets
     keys = [f"set:{i}" for i in range(8)]
     fill_sets(nodes.port(1), keys)
+    write(nodes.port(1), 0, [("SADD", key, *sorted(ballast)[i::6]) for key in keys for i in range(6)])
     await_replicas(nodes, keys)
     add_point(nodes.port(1), "patches")
     nodes.run("stop", 3)
@@ -294,7 +284,7 @@ def writes_that_only_the_patch_of_a_fallback_holds_are_saved() -> None:
     nodes.destroy()
     for name in ("patched", "patches"):
         tool(TO, "restore", "--replace", path(name))
-        equal([value_of(TO, key) ^ set(range(-1, 1200)) for key in keys], [{0}] * len(keys))
+        equal([value_of(TO, key) ^ ballast ^ set(range(-1, 1200)) for key in keys], [{0}] * len(keys))
     tool(TO, "restore", "--replace", path("fallback"))
     assert all(value_of(TO, key) >= {-1, *range(1000, 1200)} for key in keys)
 

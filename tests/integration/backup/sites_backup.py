@@ -66,12 +66,4 @@ def a_removed_node_says_how_to_save_its_standby():
     cluster.destroy()
 
 
-@case
-def unshipped_writes_are_read_from_their_site_at_protocol_6():
-    old = Cluster(nodes=2, workers=2, datacenters=2, options=[*OPTIONS, "protocol_max=6", "datacenter_bandwidth=64kb"])
-    write(old.port(2), 0, [("SET", key, "v" * 100_000) for key in keys("slow")])
-    tool(old.port(1), "restore", path("whole"), status=1, says="not empty")
-    assert "partial" not in tool(old.port(1), "backup", path("old"), says="database 0: 100 keys")
-
-
 finish()

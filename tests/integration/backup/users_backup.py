@@ -265,16 +265,4 @@ def a_damaged_catalog_gives_no_users() -> None:
     tool(1, "backup", "--verify", path("damaged"), says="catalog file was damaged")
 
 
-@case
-def the_catalog_of_an_earlier_protocol_has_only_the_changed_users() -> None:
-    earlier = Cluster(nodes=1, workers=1, options=[*OPTIONS, "protocol_max=7"])
-    with log_in(earlier.port(1), "default", "old") as client:
-        client("ACL", "SETUSER", "default", ">second")
-    earlier.run("stop", 1)
-    tool(1, "backup", "--data-dir", earlier.data_dir(1), path("earlier"), says="lacks the users that only requirepass")
-    restore("--users-only", "--replace-users", path("earlier"), status=1, says="needs a backup that has all users")
-    restore("--users-only", path("earlier"), says="users: 1 restored")
-    equal([admits("default", "second"), admits("shop", "secret")], [True, True])
-
-
 finish()

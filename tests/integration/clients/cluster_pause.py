@@ -180,11 +180,4 @@ def it_covers_other_data_centres():
     sites.destroy()
 
 
-@case
-def it_is_refused_while_a_member_is_older():
-    older = Cluster(1, 1, [*OPTIONS, "protocol_max=7"])
-    assert "older release" in str(run(1, "CLIENT", "PAUSE", LONG_MS, "WRITE", on=older))
-    equal(older.retry(1, 0, "SET", "a", 1), "OK")
-
-
 finish()

@@ -43,8 +43,8 @@ OPTIONS = [
     "handshake_timeout=3s", "repair_interval=1s", "flush_age=300ms", "probe_interval=100ms",
     "suspicion_timeout=500ms", "partitions=16"]
 cluster = Cluster(nodes=2, workers=2, options=OPTIONS)
-# It needs no channel binding, so only its certificate decides whether a peer is let in.
-unbound = Cluster(nodes=2, workers=1, options=[*OPTIONS, "protocol_max=2"])
+# Without a secret it has no channel binding, so only its certificate decides whether a peer is let in.
+unbound = Cluster(nodes=2, workers=1, options=[option for option in OPTIONS if not option.startswith("secret=")])
 PORT = cluster.port(1)
 PEER_PORT = PORT + 10001
 
@@ -581,18 +581,17 @@ def a_wiped_node_is_filled_again_through_tls():
 
 @case
 def both_nodes_log_a_wrong_secret_with_the_address():
-    for nodes in (cluster, unbound):  # with and without channel binding
-        nodes.run("stop", 2)
-        with open(os.path.join(nodes.dir, "cluster.json")) as f:
-            settings = json.load(f)
-        settings["added"] = {"2": ["secret=another"]}
-        with open(os.path.join(nodes.dir, "cluster.json"), "w") as f:
-            json.dump(settings, f)
-        known = {k: len(nodes.log(k)) for k in (1, 2)}
-        nodes.run("start", 2, "--no-wait")
-        for k in (1, 2):
-            eventually(f"node {k} logs the reason", lambda: re.search(
-                r"worker.*127\.0\.0\.1.* failed: .*(different cluster|same) secret", nodes.log(k)[known[k]:]))
+    cluster.run("stop", 2)
+    with open(os.path.join(cluster.dir, "cluster.json")) as f:
+        settings = json.load(f)
+    settings["added"] = {"2": ["secret=another"]}
+    with open(os.path.join(cluster.dir, "cluster.json"), "w") as f:
+        json.dump(settings, f)
+    known = {k: len(cluster.log(k)) for k in (1, 2)}
+    cluster.run("start", 2, "--no-wait")
+    for k in (1, 2):
+        eventually(f"node {k} logs the reason", lambda: re.search(
+            r"worker.*127\.0\.0\.1.* failed: .*(different cluster|same) secret", cluster.log(k)[known[k]:]))
 
 
 shutil.rmtree(CERTS, ignore_errors=True)

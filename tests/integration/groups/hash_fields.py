@@ -14,7 +14,6 @@ OPTIONS = ["n=1", "r=1", "w=1", "partitions=8", "databases=4", "allow_flush=yes"
 SIZES = {f"hash{i}": 1500 if i < 2 else 3 for i in range(8)}
 
 cluster = Cluster(1, 2, OPTIONS)
-old = Cluster(1, 1, [*OPTIONS, "protocol_max=6"])
 folder = tempfile.TemporaryDirectory(prefix="cw-fields-")
 
 
@@ -106,18 +105,14 @@ def ttls_survive_a_split_and_a_restore_into_other_shards():
 
 
 @case
-def database_0_and_an_unfinished_upgrade_refuse_ttls_with_the_remedy():
-    with database(2) as source, database(0) as available, database(1, old) as early:
+def database_0_refuses_ttls_with_the_remedy():
+    with database(2) as source, database(0) as available:
         writes = [["HSETEX", "h", "EX", 9, "FIELDS", 1, "f", 2], ["HEXPIRE", "h", 9, "FIELDS", 1, "f"],
                   ["RESTORE", "h", 0, source("DUMP", "hash7"), "REPLACE"]]
-        script = ["EVAL", "return redis.call(unpack(ARGV))", 0, *writes[0]]
-        for r, commands, remedy in (available, writes, "linearizable"), (early, [*writes, script], "protocol 7"):
-            r("HSET", "h", "f", 1)
-            for reply in r.pipeline(commands):
-                contains(reply, remedy)
-            equal(r("HSCAN", "h", 0, "NOVALUES"), [b"0", [b"f"]])
-        contains(tool(1, old, "restore", folder.name, "--replace"), "protocol 7")
-        equal(early("HGET", "h", "f"), b"1")
+        available("HSET", "h", "f", 1)
+        for reply in available.pipeline(writes):
+            contains(reply, "linearizable")
+        equal(available("HSCAN", "h", 0, "NOVALUES"), [b"0", [b"f"]])
 
 
 finish()

@@ -144,16 +144,4 @@ def client_kill_spares_connections_below_maxage():
         eventually("it is old enough", lambda: run(client, f"{kill} 1") == [1])
 
 
-cluster.destroy()
-cluster = Cluster(nodes=1, workers=1, options=[*OPTIONS, "protocol_max=6"])
-
-
-@case
-def new_commands_wait_for_the_upgrade():
-    with connect(1) as client:
-        counts(client, ["SET a 1", "GET a", "MGET a no"], 2, 1)
-        for line in ("DELIFEQ a 1", "DELEX a"):
-            refuses(client, line, "until every member speaks protocol 7")
-
-
 finish()

@@ -183,15 +183,4 @@ def a_linearizable_database_0_is_judged_by_its_majority_not_by_r_and_w():
         until("cluster_state fails", lambda: r("CLUSTER", "INFO"), lambda text: b"cluster_state:fail" in text)
 
 
-cluster.destroy()
-cluster = Cluster(nodes=1, workers=1, options=[*FAST, "protocol_max=2"])
-
-
-@case
-def groups_that_protocol_max_holds_off_are_no_fault():
-    health = until("OK", lambda: json.loads(tool(1, "--json", "health")[1]), lambda h: h["verdict"] == "OK")
-    equal((health["groups_founded"], health["safe_to_stop"]), (False, True))
-    assert any("databases 1-15" in note and "node1" in note for note in health["notes"]), health["notes"]
-
-
 finish()

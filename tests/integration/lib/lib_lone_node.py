@@ -39,12 +39,3 @@ class LoneNode(Node):
 
     def worker(self, index):
         return lib.Redis(self.port + 1 + index, timeout=lib.PATIENCE_S)
-
-
-def check_refused_by(cluster, settings=""):
-    """A node with 65 workers tries to join a cluster that does not speak protocol 4."""
-    with LoneNode(65, cluster=f"name = local\nseeds = 127.0.0.1:{cluster.port(1) + 10000}\n"
-                              f"suspicion_timeout = 1s\n{settings}") as node:
-        lib.eventually("the node gives up", lambda: node.process.poll() is not None)
-        lib.equal(node.process.returncode, 78, "exit status")
-        assert "more than 64 workers need protocol 4 on every node" in node.log(), node.log()[-2000:]

@@ -35,7 +35,6 @@ CHECKERS = {
     "FOUNDING_NO_REPLICAS": "a first voter with an intact disk has no replica",
     "FOUNDING_PUBLISHED_EARLY": "the id is published although a member has not synced the record",
     "FOUNDING_SECOND_RECORD": "a member creates replicas although it has accepted a record",
-    "FOUNDING_SKIPS_OLD": "the id is published although a member has not synced the record",
     "FOUNDING_KEEPS_OWN": "one cluster has published two founding ids",
     "FOUNDING_DROPS_KEYS": "a node gives up groups that hold keys",
     "FOUNDING_FORMER_IGNORED": "the record counts as lost although its holders run",
@@ -146,7 +145,7 @@ def no_fault_founds_the_groups_twice_or_stalls_the_founding():
 def injected_founding_bugs_are_found():
     for bug in ("STALE_ECHO", "NO_PROMISES", "NO_REPLICAS", "PUBLISHED_EARLY", "SECOND_RECORD"):
         found("FOUNDING_" + bug, "--founding", "50")
-    for bug in ("SKIPS_OLD", "KEEPS_OWN", "DROPS_KEYS", "FORMER_IGNORED", "RING_UNMARKED", "NO_WITNESS"):
+    for bug in ("KEEPS_OWN", "DROPS_KEYS", "FORMER_IGNORED", "RING_UNMARKED", "NO_WITNESS"):
         found("FOUNDING_" + bug, "--founding", "10")
 
 

@@ -180,22 +180,12 @@ def a_removed_member_is_not_counted():
 
 
 cluster.destroy()
-cluster = Cluster(nodes=2, workers=1, options=[*FAST, "n=3", "protocol_max=2", "limits.repair_interval=1s"])
+cluster = Cluster(nodes=2, workers=1, options=[*FAST, "n=3"])
 
 
 @case
 def a_small_ring_says_how_many_copies_there_are():
     becomes(1, 0, "each key has 2 copies, not N=3", "requests fail while a node is stopped")
-
-
-@case
-def wait_relies_on_anti_entropy_when_members_cannot_report():
-    cluster.run("stop", 1)
-    cluster.run("start", 1)
-    status, text = tool(1, "wait", "--timeout", "60")
-    assert status == 0 and "the hints and replicas of node2 are unknown" in text, text
-    with cluster.redis(1) as r:
-        assert int(r.info("antientropy")["repair_agreements"]) >= 16
 
 
 cluster.destroy()

@@ -8,7 +8,7 @@ from lib import BUILD, Cluster, Error, case, despite_deletions, equal, eventuall
 
 NEW = 4
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
-    "suspicion_timeout=1s", "probe_interval=200ms", "probe_timeout=100ms", "secret=shared", "protocol_min=2"])
+    "suspicion_timeout=1s", "probe_interval=200ms", "probe_timeout=100ms", "secret=shared", "protocol_min=10"])
 place = cluster.run("add").strip()
 cluster.run("stop", NEW)
 cluster.run("wipe", NEW)
@@ -66,7 +66,7 @@ def one_with_another_number_of_partitions():
 
 @case
 def one_that_speaks_no_common_version():
-    is_refused("no protocol version in common", "protocol_min = 2", "protocol_max = 1")
+    is_refused("no protocol version in common", "protocol_min = 10", "protocol_max = 9")
 
 
 @case

@@ -8,11 +8,11 @@ import os
 from lib import Cluster, Error, alive, case, equal, eventually, finish
 
 KEYS = 300
-NEWEST = 10
+OLDEST, NEWEST = 9, 10
 OLD, NODES = 2, (1, 2, 3)
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
     "suspicion_timeout=1s", "probe_interval=200ms", "storage.flush_age=200ms", "limits.repair_interval=1s",
-    "partitions=16", "protocol_max=1"])
+    "partitions=16", f"protocol_max={OLDEST}"])
 
 
 def set_options(k, *options):
@@ -80,7 +80,7 @@ def mixed_nodes_speak_the_lowest_common_version():
         restart(k, "protocol_max=auto")
     for k in NODES:
         eventually(f"node {k} knows what all speak",
-                   lambda: announced(k) == (1, {"node1": NEWEST, "node2": 1, "node3": NEWEST}))
+                   lambda: announced(k) == (OLDEST, {"node1": NEWEST, "node2": OLDEST, "node3": NEWEST}))
         eventually(f"links of node {k}", lambda: counter(k, "peer_links_up") == 2)
         # The older one finds nobody older than itself.
         equal(counter(k, "peer_links_older"), 0 if k == OLD else 1, f"links of node {k}")
@@ -113,20 +113,10 @@ def repair_fills_the_older_node():
 
 
 @case
-def the_ring_waits_for_the_older_node():
-    cluster.admin(3, "weight", "node1", 150)
-    plan = cluster.admin(3, "plan")["plan"]
-    status, said = cluster.clockwise(3, "commit", plan)
-    equal(status, 1, said)
-    if "speaks protocol version 1" not in said:
-        raise AssertionError(said)
-
-
-@case
 def a_newcomer_that_does_not_speak_the_common_version_is_refused():
     before = [gossip(k, "gossip_incompatible") for k in NODES]
     with contextlib.suppress(AssertionError):  # it may exit before it is ready
-        cluster.run("add", "-o", "protocol_min=2", "-o", "protocol_max=auto")
+        cluster.run("add", "-o", f"protocol_min={NEWEST}", "-o", "protocol_max=auto")
     ends_refused(4)
     for k, n in zip(NODES, before):
         eventually(f"node {k} counts it", lambda: gossip(k, "gossip_incompatible") > n)
@@ -136,6 +126,7 @@ def a_newcomer_that_does_not_speak_the_common_version_is_refused():
 
 @case
 def the_cluster_moves_up_when_the_older_node_is_upgraded():
+    cluster.admin(3, "weight", "node1", 150)
     restart(OLD, "protocol_max=auto")
     for k in NODES:
         eventually(f"node {k} knows what all speak",
@@ -154,7 +145,7 @@ def a_member_that_goes_back_beyond_what_all_speak_is_refused():
     write(1, "fourth")
     cluster.run("stop", OLD)
     cluster.run("wipe", OLD)
-    set_options(OLD, "protocol_max=1")
+    set_options(OLD, f"protocol_max={OLDEST}")
     with contextlib.suppress(AssertionError):  # it may never be ready
         cluster.run("start", OLD)
     ends_refused(OLD)

@@ -8,9 +8,10 @@ from pathlib import Path
 
 from lib import BUILD, PATIENCE_S, Cluster, case, equal, eventually, finish
 
-OLD, NODES = 7, (1, 2, 3)
+OLD, NODES = 9, (1, 2, 3)
 cluster = Cluster(nodes=3, workers=2, spare=1, options=[
     "partitions=8", "databases=2", "suspicion_timeout=2s", "probe_interval=200ms", f"protocol_max={OLD}"])
+OPEN_GATE = ("CW.RESTORE", "GATE", "OPEN", 0, 1)
 NEWEST = cluster.admin(1, "upgrade")["protocol_newest"]
 
 
@@ -90,14 +91,12 @@ def the_hold_outlasts_a_member_that_is_down_and_health_notes_it_after_a_day():
 @case
 def finish_turns_the_new_features_on_without_a_restart():
     before = [cluster.children(k) for k in NODES]
+    equal(cluster.retry(1, 0, *OPEN_GATE), b"UNSUPPORTED")
     order(1, "finish")
     eventually("all have the new version", lambda: states() == {(NEWEST, False)})
     for k in NODES:
         with cluster.redis(k) as r:
-            eventually("a majority changes a user", lambda: r.pipeline([("ACL", "SETUSER", f"user{k}")]) == ["OK"])
-            eventually("ZADD GT works", lambda: r.pipeline([("ZADD", "scores", "GT", k, k)]) == [1])
-            equal(r("SADD", "paged", *range(1000 * k, 1000 * k + 1000)), 1000)
-            equal(r("SCARD", "paged"), 1000 * k)
+            eventually("gates are supported", lambda: r.pipeline([OPEN_GATE]) == [b"OK"])
     equal([cluster.children(k) for k in NODES], before)
     assert "has been unfinished" not in str(cluster.admin(2, "status"))
 

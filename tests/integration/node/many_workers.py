@@ -6,8 +6,8 @@ import re
 import subprocess
 import urllib.request
 
-from lib import BUILD, CRASH, PATIENCE_S, SANITIZED, Cluster, Error, Redis, case, equal, eventually, finish, kill
-from lib_lone_node import LoneNode, check_refused_by
+from lib import BUILD, CRASH, PATIENCE_S, SANITIZED, Error, Redis, case, equal, eventually, finish, kill
+from lib_lone_node import LoneNode
 
 WORKERS = 72 if SANITIZED else 256  # under ASan, 256 workers leave other tests no memory
 LAST = WORKERS - 1
@@ -118,11 +118,6 @@ with LoneNode(WORKERS, cluster="partitions = 512\ndatabases = 2\nn = 1\nr = 1\nw
         node.process.terminate()
         equal(node.process.wait(PATIENCE_S), 0)
         equal(CRASH.findall(node.log()), [])
-
-
-@case
-def a_cluster_of_an_older_protocol_refuses_more_than_64_workers():
-    check_refused_by(Cluster(nodes=1, workers=1, options=["protocol_max=3"]), "n = 1\nr = 1\nw = 1")
 
 
 finish()

@@ -230,11 +230,4 @@ def a_reload_changes_the_setting():
     equal(client("GET", "a"), b"1")
 
 
-@case
-def the_setting_waits_for_protocol_9():
-    old = Cluster(nodes=1, workers=1, options=("partitions=8", "databases=2", "relaxed=yes", "protocol_max=8")).redis(1)
-    for commands in ([("SET", "a", 1, "NX")], [("EVAL", INCR, 1, "a")], multi(("INCR", "a"), ("INCR", "b"))):
-        refused(commands, "protocol 9", client=old)
-
-
 finish()

@@ -11,7 +11,7 @@ from lib_shard_admin import FAST, call, finish_sharding, replicas, shard_map, to
 
 cluster = Cluster(nodes=3, workers=2, options=[*FAST, "partitions=16", "databases=4", "repair_interval=500ms",
                                                "protocol_min=1"],
-                  spare=2)
+                  spare=1)
 KEYS = [f"key:{i}" for i in range(64)]
 
 
@@ -173,19 +173,13 @@ def a_worker_creates_no_shard_for_which_it_has_no_descriptors():
 
 
 @case
-def a_node_without_the_protocol_cannot_join():
-    cluster.run("add", "--no-wait", "-o", "protocol_max=5")
-    eventually("it is refused", lambda: "no protocol version in common" in cluster.log(5))
-
-
-@case
 def a_member_does_not_start_without_the_protocol():
     cluster.run("stop", 4)
     with open(os.path.join(cluster.dir, "4", "node.conf"), "a") as conf:
         conf.write("[cluster]\nprotocol_max = 5\n")
     done = subprocess.run([os.path.join(BUILD, "clockwised"), "-c", conf.name], capture_output=True, text=True,
                           timeout=PATIENCE_S)
-    assert done.returncode == 78 and "protocol_max = 5: raise or remove it" in done.stderr, done
+    assert done.returncode == 78 and "no protocol below 9: raise or remove it" in done.stderr, done
 
 
 finish()

@@ -50,14 +50,5 @@ with server("--dir", FILES.name) as PORT, Redis(PORT) as source, cluster.redis(1
         tool(1, ["--user", "narrow", "-a", "pw", "import", PATH, "--match", "wider", "--replace"], 'not moved: "wider"')
         equal(target("EXISTS", "wider"), 0)
 
-    @case
-    def a_cluster_that_refuses_them_keeps_its_old_values():
-        old = Cluster(nodes=1, workers=1, options=[*OPTIONS, "protocol_max=7"])
-        with old.redis(1) as r:
-            fill(r, [("SET", key, "old") for key in want])
-            for origin in (url(PORT), PATH):
-                tool(1, ["import", origin, "--replace"], "; 4 not moved", "exceeds", port=old.port(1))
-                equal(r("MGET", *want), [b"old"] * 4)
-
 
 finish()

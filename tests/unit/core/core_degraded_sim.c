@@ -420,14 +420,12 @@ static void a_report_keeps_its_bytes_and_a_malformed_one_changes_nothing(void **
     detectors_free(cluster);
 }
 
-static void detection_needs_three_upgraded_members(void **state)
+static void detection_needs_three_members(void **state)
 {
     (void)state;
     cluster = detectors_new(4, 1);
     struct ring_view *view = &cluster->nodes[0].view;
 
-    view->members[3].protocol = PROTOCOL_DEGRADED_NODES - 1;
-    assert_false(degraded_applies(view));
     view->members[3].state = MEMBER_LEFT;
     assert_true(degraded_applies(view));
     view->members[2].state = MEMBER_LEFT;
@@ -441,7 +439,7 @@ int main(void)
         cmocka_unit_test(only_real_faults_are_avoided_and_nothing_flaps),
         cmocka_unit_test(reports_reach_all_nodes_of_a_large_cluster),
         cmocka_unit_test(a_report_keeps_its_bytes_and_a_malformed_one_changes_nothing),
-        cmocka_unit_test(detection_needs_three_upgraded_members),
+        cmocka_unit_test(detection_needs_three_members),
         cmocka_unit_test(each_injected_bug_is_found),
     };
 

@@ -223,11 +223,9 @@ static void an_empty_node_does_not_vouch_after_its_timeout(void **state)
     assert_true(!answer.settled && answer.checked == 0);
 }
 
-static void no_node_waits_for_an_older_one_or_without_another_data_centre(void **state)
+static void no_node_waits_without_another_data_centre(void **state)
 {
-    view.members[4].protocol = PROTOCOL_FAILOVER_CHECK - 1;
-    assert_holds(0, false);
-    restart(state);
+    (void)state;
     view.remote_datacenters = 0;
     view.remote_count = 0;
     assert_holds(0, false);
@@ -298,7 +296,7 @@ int main(void)
         TEST(the_timeout_of_a_neighbour_is_no_answer),
         TEST(the_timeout_never_releases_what_is_known_to_be_superseded),
         TEST(an_empty_node_does_not_vouch_after_its_timeout),
-        TEST(no_node_waits_for_an_older_one_or_without_another_data_centre),
+        TEST(no_node_waits_without_another_data_centre),
         TEST(an_empty_node_does_not_vouch_and_an_outsider_gets_no_answer),
         TEST(a_node_is_lost_only_beside_a_neighbour_that_answers),
     };

@@ -600,13 +600,13 @@ static void test_version_clash(void **state)
 
     (void)state;
     found(&k, 3, 10);
-    boot_with(&k, 1, 1, 1);
+    boot_with(&k, 1, PROTOCOL_OLDEST, PROTOCOL_OLDEST);
     kit_run(&k, 5 * SECOND, NULL, NULL);
     assert_true(all_alive(&k, NULL));
     for (unsigned i = 0; i < 3; i++)
-        assert_int_equal(member_common_protocol(&k.node[i].m), 1);
+        assert_int_equal(member_common_protocol(&k.node[i].m), PROTOCOL_OLDEST);
     kit_start(&k, 3);
-    boot_with(&k, 3, 2, 2);
+    boot_with(&k, 3, PROTOCOL_NEWEST, PROTOCOL_NEWEST);
     kit_run(&k, 20 * SECOND, NULL, NULL);
     assert_true(k.node[3].refused);
     nobody_else_is_refused(&k, 3);
@@ -614,13 +614,13 @@ static void test_version_clash(void **state)
         assert_true(k.node[i].m.counts[MEMBER_COUNT_incompatible] > 0);
         assert_int_equal(kit_state(&k, i, 3), MEMBER_LEFT + 1);
     }
-    boot_with(&k, 1, 1, 2);
+    boot_with(&k, 1, PROTOCOL_OLDEST, PROTOCOL_NEWEST);
     kit_run(&k, 5 * SECOND, NULL, NULL);
     for (unsigned i = 0; i < 3; i++)
-        assert_int_equal(member_common_protocol(&k.node[i].m), 2);
-    boot_with(&k, 0, 2, 3); /* of the future */
+        assert_int_equal(member_common_protocol(&k.node[i].m), PROTOCOL_NEWEST);
+    boot_with(&k, 0, PROTOCOL_NEWEST, PROTOCOL_NEWEST + 1); /* of the future */
     kit_run(&k, 5 * SECOND, NULL, NULL);
-    boot_with(&k, 1, 1, 1);
+    boot_with(&k, 1, PROTOCOL_OLDEST, PROTOCOL_OLDEST);
     kit_run(&k, 20 * SECOND, NULL, NULL);
     assert_true(k.node[1].refused);
     nobody_else_is_refused(&k, 1);

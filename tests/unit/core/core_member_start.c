@@ -29,7 +29,7 @@ static void test_upgrade_is_saved(void **state)
     kit_run(&k, 10 * SECOND, NULL, NULL);
     k.node[0].m.host.changed = note_protocol;
     for (uint8_t version = PROTOCOL_NEWEST - 1; version <= PROTOCOL_NEWEST; version++) {
-        k.node[1].self.protocol_oldest = 1;
+        k.node[1].self.protocol_oldest = PROTOCOL_OLDEST;
         k.node[1].self.protocol = version;
         kit_boot(&k, 1);
         kit_run(&k, 5 * SECOND, NULL, NULL);

@@ -28,7 +28,7 @@ static int setup(void **state)
                                 .has_seeds = true,
                                 .status = {.era = 1, .voter_count = NODES, .voters_up = NODES}};
     for (unsigned i = 0; i < NODES; i++) {
-        h.view.members[i] = (struct member){.id = {{i + 1}}, .protocol = PROTOCOL_ORDERED_CATALOG};
+        h.view.members[i] = (struct member){.id = {{i + 1}}, .protocol = PROTOCOL_OLDEST};
         snprintf(h.view.members[i].name, LIMIT_NAME, "node%u", i + 1);
         status->voters[i] = h.view.members[i].id;
     }
@@ -97,7 +97,7 @@ static void wait_awaits_the_order_only_if_it_can_begin(void **state)
     stop(2);
     assert_health(HEALTH_OK, true, "until all members have answered");
     assert_int_equal(catalog_recover_era(&h), 1);
-    h.view.members[1].protocol = PROTOCOL_ORDERED_CATALOG - 1;
+    h.view.members[1].protocol = 0;
     assert_health(HEALTH_OK, true, NULL);
     assert_int_equal(catalog_recover_era(&h), 0);
 }

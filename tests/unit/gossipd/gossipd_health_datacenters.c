@@ -326,9 +326,9 @@ static void assert_loss(uint32_t database, uint8_t to, enum loss_kind kind, uint
 static void the_loss_of_database_0_covers_every_node_on_both_sides(void **state)
 {
     (void)state;
-    assert_loss(0, 1, LOSS_UNKNOWN, 0); /* they speak an older protocol */
+    assert_loss(0, 1, LOSS_UNKNOWN, 0); /* the members are unknown */
     for (unsigned i = 0; i < NODES; i++) {
-        h.view.members[i].protocol = PROTOCOL_WATERMARKS;
+        h.view.members[i].protocol = PROTOCOL_OLDEST;
         reports[i].epoch = 1;
         reports[i].datacenters[1].listed = reports[i].datacenters[2].listed = true;
     }
@@ -423,7 +423,7 @@ static void receivers_that_are_down_may_have_had_the_only_copies(void **state)
 {
     (void)state;
     for (unsigned i = 0; i < NODES; i++) {
-        h.view.members[i].protocol = PROTOCOL_WATERMARKS;
+        h.view.members[i].protocol = PROTOCOL_OLDEST;
         reports[i].epoch = 1;
         reports[i].datacenters[1].listed = true;
     }

@@ -83,7 +83,7 @@ static void fill(struct gossipd *g)
                                      .gossip_port = 2,
                                      .workers = 3,
                                      .weight = 50,
-                                     .protocol = 1,
+                                     .protocol = PROTOCOL_OLDEST,
                                      .incarnation = 77}};
     struct gossip ring = {.kind = GOSSIP_RING,
                           .u.RING = {.epoch = 5,
@@ -114,6 +114,7 @@ static int setup(void **state)
     snprintf(p->file, sizeof p->file, "%s/ring", p->dir);
     begin(&p->a, p->dir);
     fill(&p->a);
+    p->a.members.row[1].m.protocol = 2; /* as an old release has saved it */
     p->a.ring_changed = true;
     gossipd_save_last(&p->a);
     *state = p;
@@ -144,6 +145,7 @@ static void test_round_trip(void **state)
     assert_string_equal(p->b.members.row[1].m.name, "other");
     assert_int_equal(p->b.members.row[1].m.workers, 3);
     assert_int_equal(p->b.members.row[1].m.incarnation, 77);
+    assert_int_equal(p->b.members.row[1].m.protocol, PROTOCOL_OLDEST);
     finish(&p->b);
 }
 

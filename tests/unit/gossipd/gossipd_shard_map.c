@@ -111,7 +111,6 @@ static void a_cluster_without_shards_sends_nothing(void **state)
     (void)state;
     report(0, 1, (struct ring_shards){0});
     assert_int_equal(run(20), 0);
-    assert_int_equal(x.kit.node[0].m.protocol_floor, 0);
 }
 
 static void a_report_reaches_everybody_in_one_step(void **state)
@@ -170,29 +169,6 @@ static void a_map_ends_with_its_founding(void **state)
     assert_false(shard_map_is_sharded(&x.gossip[5].map));
     shard_map_set_founding(&x.gossip[0], 0);
     assert_false(shard_map_is_sharded(&x.gossip[0].map));
-    assert_int_equal(x.kit.node[0].m.protocol_floor, 0);
-}
-
-static void restart_older(unsigned i)
-{
-    x.kit.node[i].self.protocol = PROTOCOL_SHARDS - 1;
-    kit_boot(&x.kit, i);
-    open_node(i, FOUNDING);
-}
-
-static void an_older_node_gets_no_map_and_cannot_come_later(void **state)
-{
-    (void)state;
-    restart_older(8);
-    run(200);
-    report(0, 1, (struct ring_shards){.announced_bits = 1});
-    run(20);
-    assert_int_equal(x.sent_to[8], 0);
-    restart_older(2);
-    run(600);
-    assert_true(x.kit.node[2].refused);
-    for (unsigned i = 0; i < NODES; i++)
-        assert_true(i == 2 || !x.kit.node[i].refused);
 }
 
 static void impossible_maps_are_rejected(void **state)
@@ -243,7 +219,6 @@ static void a_failover_counts_only_if_a_member_reports_it(void **state)
     assert_int_equal(x.gossip[0].map.databases[0].failover, 0);
     assert_int_equal(shard_map_receive(&x.gossip[0], &x.kit.node[1].self.id, &m), 0);
     assert_int_equal(x.gossip[0].map.databases[0].failover, 4);
-    assert_int_equal(member_protocol_floor(&x.kit.node[0].m), PROTOCOL_FAILOVER);
 }
 
 static void the_greatest_rotation_reaches_everybody_and_ends_the_bytes(void **state)
@@ -258,7 +233,6 @@ static void the_greatest_rotation_reaches_everybody_and_ends_the_bytes(void **st
     for (unsigned i = 0; i < NODES; i++) {
         assert_int_equal(shard_map_encode(&x.gossip[i].map, bytes).len, sizeof pinned);
         assert_memory_equal(bytes, pinned, sizeof pinned);
-        assert_int_equal(member_protocol_floor(&x.kit.node[i].m), PROTOCOL_LEADER_ROTATION);
     }
 }
 
@@ -274,7 +248,6 @@ int main(void)
         TEST(a_failover_counts_only_if_a_member_reports_it),
         TEST(the_greatest_rotation_reaches_everybody_and_ends_the_bytes),
         TEST(a_map_ends_with_its_founding),
-        TEST(an_older_node_gets_no_map_and_cannot_come_later),
         cmocka_unit_test(a_failover_replaces_the_map_and_adds_its_id_to_the_bytes),
         cmocka_unit_test(impossible_maps_are_rejected),
     };

@@ -54,7 +54,7 @@ static int setup(void **state)
                             .bucket = {buckets, buckets, buckets}};
     for (unsigned i = 0; i <= MEMBERS; i++) {
         rows[i] = (struct member_row){
-            .m = {.id = {{i + 1}}, .gossip_port = i, .protocol = PROTOCOL_USERS_COPY},
+            .m = {.id = {{i + 1}}, .gossip_port = i, .protocol = PROTOCOL_OLDEST},
             .chain = {i < MEMBERS ? i + 1 : MEMBER_NO_ROW}};
         if (i > 0)
             m.ring.id[i - 1] = rows[i].m.id;
@@ -223,15 +223,9 @@ static void no_copy_is_expected_from_members_that_stay_silent(void **state)
     assert_false(f.is_expected);
 }
 
-static void older_members_are_not_queried_and_a_joined_node_queries_nobody(void **state)
+static void a_joined_node_queries_nobody(void **state)
 {
     (void)state;
-    for (unsigned i = 1; i <= MEMBERS; i++)
-        rows[i].m.protocol = PROTOCOL_USERS_COPY - 1;
-    step();
-    assert_true(f.reaches_cluster);
-    assert_false(f.is_expected);
-    rows[1].m.protocol = PROTOCOL_USERS_COPY;
     view.self = 0;
     step_later();
     assert_int_equal(next_us, UINT64_MAX);
@@ -263,7 +257,7 @@ int main(void)
         CASE(a_page_that_contradicts_its_text_ends_the_transfer),
         CASE(no_copy_is_expected_once_all_members_have_declined),
         CASE(no_copy_is_expected_from_members_that_stay_silent),
-        CASE(older_members_are_not_queried_and_a_joined_node_queries_nobody),
+        CASE(a_joined_node_queries_nobody),
         CASE(a_node_without_a_ring_expects_a_copy_once_another_has_one),
     };
 

@@ -360,35 +360,26 @@ static void a_client_accepts_only_a_certificate_for_the_name_it_expects(void **s
     }
 }
 
-static struct tls_context *member(const char *secret, uint8_t oldest, uint8_t newest)
+static struct tls_context *member(const char *secret)
 {
     struct tls_context *c;
     char why[TLS_WHY] = "";
 
-    assert_int_equal(context_as(&c, "node",
-                                (struct tls_conf){.secret = secret, .protocol = {oldest, newest}},
-                                why),
-                     0);
+    assert_int_equal(context_as(&c, "node", (struct tls_conf){.secret = secret}, why), 0);
     return c;
 }
 
-static void channel_binding_follows_the_secrets_and_protocol_versions(void **state)
+static void channel_binding_needs_the_same_secret(void **state)
 {
     static const struct {
-        uint8_t our_oldest;
         const char *their_secret;
-        uint8_t their_newest;
         int result;
-        bool declined;
-    } cases[] = {{1, "secret", 3, 0, false},           {3, "secret", 3, 0, false},
-                 {1, "other", 3, -ERR_DENIED, false},  {1, "secret", 2, 0, true},
-                 {3, "secret", 2, -ERR_DENIED, false}, {3, "", 3, -ERR_DENIED, false}};
+    } cases[] = {{"secret", 0}, {"other", -ERR_DENIED}, {"", -ERR_DENIED}};
 
     (void)state;
     for (size_t i = 0; i < 2 * sizeof cases / sizeof cases[0]; i++) {
-        struct tls_context *ours = member("secret", cases[i / 2].our_oldest, 3);
-        struct tls_context *theirs =
-            member(cases[i / 2].their_secret, 1, cases[i / 2].their_newest);
+        struct tls_context *ours = member("secret");
+        struct tls_context *theirs = member(cases[i / 2].their_secret);
         struct wire us, them;
 
         if (i % 2 == 0)
@@ -398,11 +389,6 @@ static void channel_binding_follows_the_secrets_and_protocol_versions(void **sta
         tls_context_free(ours); /* as a reload does */
         tls_context_free(theirs);
         assert_int_equal(shake(&us, &them), cases[i / 2].result);
-        if (cases[i / 2].result == 0) {
-            assert_false(wire_downgraded(&us, 2));
-            assert_int_equal(wire_downgraded(&us, 3), cases[i / 2].declined);
-            assert_false(wire_downgraded(&them, 3));
-        }
         wire_close(&us);
         wire_close(&them);
     }
@@ -421,7 +407,7 @@ int main(void)
         cmocka_unit_test(a_key_that_does_not_match_the_certificate_is_refused),
         cmocka_unit_test(a_certificate_without_client_use_serves_clients_but_not_the_cluster),
         cmocka_unit_test(a_client_accepts_only_a_certificate_for_the_name_it_expects),
-        cmocka_unit_test(channel_binding_follows_the_secrets_and_protocol_versions),
+        cmocka_unit_test(channel_binding_needs_the_same_secret),
     };
 
     signal(SIGPIPE, SIG_IGN);
