@@ -143,7 +143,7 @@ help:
 	@echo 'make test-part     run three minutes of the long tests and campaigns, chosen by the commit or by PART=N'
 	@echo 'make test-defaults run a scenario for each feature alone, on a real disk, with the default timeouts'
 	@echo 'make test-datacenters  run only the tests with several data centres'
-	@echo 'make test-upgrade  build the earlier releases from git and upgrade a cluster from each under load, or from UPGRADE_FROM="6 7" or =recent'
+	@echo 'make test-upgrade  build the earlier releases from git and upgrade or migrate a cluster of each, or of UPGRADE_FROM="6 7" or =recent'
 	@echo 'make test-backup   back up and restore clusters while nodes fail and the ring changes'
 	@echo 'make test-apps     install real libraries (BullMQ, Sidekiq, Celery and others) and run them on three nodes'
 	@echo 'make test-differential  compare replies with redis-server for ROUNDS=N seeds, from SEED=N on'

@@ -1,5 +1,5 @@
-# make test-upgrade: a rolling upgrade from each earlier release (tests/upgrade). A release's sources come from git, and
-# its own Makefile builds them once, into build/release-COMMIT. The number is the newest protocol that it speaks.
+# make test-upgrade: a rolling upgrade from the last release, and a migration from each (tests/upgrade). A release's sources come
+# from git, and its own Makefile builds them once, into build/release-COMMIT. The number is the newest protocol that it speaks.
 RELEASE_2 := 89ce40b
 RELEASE_3 := 3f904e2
 RELEASE_4 := a2ba073
@@ -20,7 +20,7 @@ CHOSEN_RELEASES  = $(foreach n,$(or $(UPGRADE_FROM),all),$(or $(RELEASES_$(n)),$
 
 RELEASE_PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-shmdump
 # The releases whose backups are tested.
-$(foreach n,5 6 7 8 9,build/release-$(RELEASE_$(n))/built): RELEASE_PROGRAMS += clockwise
+$(foreach n,$(filter-out 2,$(RELEASES)),build/release-$(RELEASE_$(n))/built): RELEASE_PROGRAMS += clockwise
 
 # Unpack the commit that is the rule's stem into the target's folder.
 define unpack_release
@@ -46,4 +46,4 @@ test-upgrade: deps
 	@$(MAKE) --no-print-directory -j2 programs
 	@$(MAKE) --no-print-directory releases
 	@$(foreach n,$(CHOSEN_RELEASES),CLOCKWISE_RELEASE_$(n)=$(abspath build/release-$(RELEASE_$(n)))) scripts/test $(BUILD) upgrade \
-	  $(if $(filter-out $(CHOSEN_RELEASES),$(RELEASES)),$(CHOSEN_RELEASES:%=--only upgrade_from_%.py))
+	  $(if $(filter-out $(CHOSEN_RELEASES),$(RELEASES)),$(CHOSEN_RELEASES:%=--only upgrade/from-%))

@@ -1,4 +1,4 @@
-"""Protocol 3's features in use during an upgrade: linearizable databases, mergeable types and publish/subscribe."""
+"""Features in use during an upgrade: linearizable databases, mergeable types and publish/subscribe."""
 import collections
 import itertools
 import random
@@ -12,7 +12,7 @@ from mixed_cluster import NODES
 ROUNDS = 3
 PAUSE_S = 0.005
 MESSAGE_WAIT_S = 2  # a crash may lose a message
-LARGE = 20_000      # elements of one command, which protocol 4 logs in several entries
+LARGE = 20_000      # elements of one command, which a leader logs in several entries
 
 # A command that writes a key, a command that reads it, and the reply to that.
 LINEARIZABLE = (

@@ -1,9 +1,5 @@
 """Clients that run during the upgrade. Each key has one writer, which sends one command at a time through a
-random node, so every reply has exactly one right value.
-
-Protocol 2 has two known faults, which the load avoids until the cluster speaks protocol 3. GETSET returns its
-coordinator's copy, which may lag. And a node that has missed writes may answer any command that depends on the old
-value from its own copy."""
+random node, so every reply has exactly one right value."""
 import collections
 import itertools
 import random
@@ -24,8 +20,6 @@ UNAVAILABLE = ("NOQUORUM", "TIMEOUT", "UNKNOWN", "CLUSTERDOWN", "LOADING", "BUSY
 
 class Key:
     """The model of one key. Each command checks its reply and updates the model."""
-
-    reads_first = False  # the cluster speaks protocol 3
 
     def __init__(self, name):
         self.name = name
@@ -63,12 +57,7 @@ class Key:
 
     def getset(self, client):
         value = self.fresh_value()
-        exact = Key.reads_first
-        old = client("GETSET", self.name, value)
-        if exact:
-            equal(old, self.value)
-        else:
-            assert old is None or int(old) < int(value), f"{old!r} was never a value"
+        equal(client("GETSET", self.name, value), self.value)
         self.store(value)
 
     def delete(self, client):
@@ -103,7 +92,6 @@ class Key:
 
 COMMANDS = (Key.get, Key.set, Key.set_with_ttl, Key.set_keepttl, Key.getset, Key.delete, Key.getdel, Key.expire,
             Key.persist, Key.getex, Key.cw_put)
-PLAIN_COMMANDS = (Key.get, Key.set, Key.set_with_ttl, Key.cw_put)
 
 
 class Writer(threading.Thread):
@@ -120,8 +108,7 @@ class Writer(threading.Thread):
 
     def run(self):
         while not self.stopping:
-            commands = PLAIN_COMMANDS if self.cluster.catching_up and not Key.reads_first else COMMANDS
-            self.step(random.choice(sorted(self.cluster.running)), random.choice(commands), random.choice(self.keys))
+            self.step(random.choice(sorted(self.cluster.running)), random.choice(COMMANDS), random.choice(self.keys))
             time.sleep(PAUSE_S)
 
     def step(self, k, command, key):

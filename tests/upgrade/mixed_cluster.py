@@ -19,15 +19,19 @@ def use_password(password):
 class MixedCluster(Cluster):
     """The release's scripts/cluster starts all nodes, so the current programs get the release's configuration."""
 
-    def __init__(self, release, options):
+    def __init__(self, release, options, nodes=NODES, secure=True):
+        """secure: the nodes have a secret, and speak TLS to each other."""
+        self.nodes, self.secure = nodes, secure
         self.release = release
         self.released_build = os.path.join(release, "build")
-        self.build = dict.fromkeys(NODES, self.released_build)
-        self.running = set(NODES)
-        self.catching_up = False  # between bring_up() and the end of settle()
-        super().__init__(nodes=len(NODES), workers=WORKERS, options=options, spare=1)
+        self.build = dict.fromkeys(self.nodes, self.released_build)
+        self.running = set(self.nodes)
+        super().__init__(nodes=len(self.nodes), workers=WORKERS, options=options, spare=1)
 
     def up(self, nodes, workers, options=()):
+        if not self.secure:
+            super().up(nodes, workers, options)
+            return
         certificates = os.path.join(self.dir, "certificates")
         subprocess.run([os.path.join(ROOT, "tests", "certificates"), certificates], check=True)
         super().up(nodes, workers, [
@@ -55,7 +59,6 @@ class MixedCluster(Cluster):
 
     def bring_up(self, k, current, options=()):
         """Start node k with the current programs or the released ones, and with options of its own."""
-        self.catching_up = True
         self.build[k] = BUILD if current else self.released_build
         path = os.path.join(self.dir, "cluster.json")
         with open(path) as f:
@@ -66,7 +69,7 @@ class MixedCluster(Cluster):
         if not current:  # the first release's clockwise-shmdump fails on a segment that it does not know
             Path(self.run_dir(k), "status.seg").unlink(missing_ok=True)
         self.run("start", k)
-        self.running = (self.running | {k}) & set(NODES)
+        self.running = (self.running | {k}) & set(self.nodes)
         program = os.readlink(f"/proc/{self.children(k)['worker-0']}/exe")
         equal(program, os.path.realpath(os.path.join(self.build[k], "clockwise-worker")), f"node {k}'s worker:")
 
@@ -87,6 +90,11 @@ class MixedCluster(Cluster):
         subprocess.run([os.path.join(self.released_build, "clockwise"), "-p", str(port), verb, "--quiet",
                         "--retry-for", "90s", *flags, directory], check=True)
 
+    def succeeds(self, k, *words):
+        """Repeat a command of the current tool until it succeeds."""
+        line = [os.path.join(BUILD, "clockwise"), "-p", str(self.port(k)), *map(str, words)]
+        eventually(f"clockwise {words}", lambda: subprocess.run(line, capture_output=True).returncode == 0)
+
     def client(self, k):
         connection = Redis(self.port(k), timeout=30)
         connection("HELLO", "3")
@@ -106,17 +114,17 @@ class MixedCluster(Cluster):
 
     def settle(self):
         """Wait until all links are up, all hints are delivered and all replicas are in sync."""
-        for k in NODES:
+        for k in self.nodes:
             on_demand = "peer_links_ready" in self.dump(k)["workers"][0]["counters"]
             name, links = ("peer_links_ready", WORKERS) if on_demand else ("peer_links_up", WORKERS ** 2)
-            eventually(f"node {k}'s links are up", lambda: self.counter(k, name) == links * (len(NODES) - 1))
-        for k in NODES:
+            eventually(f"node {k}'s links are up",
+                       lambda: self.counter(k, name) == links * (len(self.nodes) - 1))
+        for k in self.nodes:
             eventually(f"node {k}'s hints are delivered", lambda: self.counter(k, "hints_pending") == 0)
             eventually(f"node {k}'s replicas are in sync", lambda: self.counter(k, "store_not_whole") == 0)
-        self.catching_up = False
 
     def check_peers_understood(self):
         """A node that cannot decode a message closes the link and reconnects, which clients may never notice."""
-        for k in NODES:
+        for k in self.nodes:
             for name in ("peer_frames_bad", "peer_corrupt"):
                 equal(self.counter(k, name), 0, f"node {k}'s {name}:")

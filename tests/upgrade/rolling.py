@@ -5,17 +5,16 @@ import subprocess
 from pathlib import Path
 
 from dataset import Dataset
-from lib import Error, equal, eventually
+from lib import equal, eventually
 from mixed_cluster import NODES, MixedCluster
 
 OPTIONS = ["partitions=16", "probe_interval=200ms", "suspicion_timeout=2s", "flush_age=500ms", "repair_interval=2s"]
 REFUSAL = "run the build that wrote it|workers: Is a dir|has reached protocol"
-COORDINATION = (("CW.LEASE", "GRANT", 1000), ("CW.LOCK", "lock", 1), ("CW.CHANGES", 0), ("CW.REVISION",))
 
 
 class Rolling:
-    def __init__(self, release, options=()):
-        self.cluster = MixedCluster(release, [*OPTIONS, *options])
+    def __init__(self, release, options=(), secure=True):
+        self.cluster = MixedCluster(release, [*OPTIONS, *options], secure=secure)
         self.datasets = []
         self.loads = []  # each has check()
 
@@ -69,31 +68,3 @@ class Rolling:
                               text=True, timeout=60)
         assert done.returncode != 0 and re.search(REFUSAL, done.stderr), done
         equal(files(), before)
-
-    def in_database_1(self, k, *words):
-        """The reply, or the error's text."""
-        with self.cluster.client(k) as client:
-            equal(client("SELECT", 1), "OK")
-            try:
-                return client(*words)
-            except Error as error:
-                return str(error)
-
-    def check_coordination_waits(self, upgraded, older):
-        """The error names the node to upgrade."""
-        for k in upgraded:
-            for words in COORDINATION:
-                reply = str(self.in_database_1(k, *words))
-                assert reply.startswith("CLUSTERDOWN") and "protocol 4" in reply and f"node{older}" in reply, reply
-
-    def check_coordination_works(self):
-        for k in NODES:
-            eventually(f"node {k} grants a lease", lambda: isinstance(self.in_database_1(k, *COORDINATION[0]), int))
-        holder, rival = (self.in_database_1(k, "CW.LEASE", "GRANT", 600_000) for k in (1, 2))
-        token = self.in_database_1(2, "CW.LOCK", "lock", holder)
-        equal(self.in_database_1(3, "CW.LOCK", "lock", rival), None, "a lock that is held:")
-        start = self.in_database_1(3, "CW.REVISION")
-        assert 0 < token <= start, (token, start)
-        equal(self.in_database_1(1, "SET", "watched", "v"), "OK")
-        _, changes = self.in_database_1(2, "CW.CHANGES", start, "MATCH", "watched")
-        equal([change[:2] for change in changes], [[self.in_database_1(3, "CW.REVISION", "watched"), b"watched"]])
