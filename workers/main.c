@@ -7,7 +7,6 @@
 #include "base/log.h"
 #include "base/rand.h"
 #include "conf/cgroup.h"
-#include "core/available/coord/coord_delta.h"
 #include "core/available/handoff/handoff.h"
 #include "store/commit/commit_area.h"
 #include "store/fs/catalog_file.h"
@@ -427,8 +426,6 @@ static void open_coord(struct worker *w)
         give_up("cannot start", -ERR_NOMEM, NULL);
     w->coord = coord_init(w->coord_memory, &conf, &host, &w->scratch_a, &w->scratch_b, w->index,
                           rand_id());
-    coord_delta_cache(w->coord)->conf = (struct delta_conf){
-        .memory_bytes = DELTA_MEMORY_BYTES, .least_bytes = DELTA_LEAST_BYTES, .seed = rand_id()};
 }
 
 /* A replica that hears of a write which its coordinator then forgets would be made to drop it, and what

@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
-#include "core/available/coord/availability.h"
+#include "core/available/quorum/availability.h"
 #include "core/linearizable/group/group_place.h"
 #include "workers/worker.h"
 

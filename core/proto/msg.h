@@ -67,7 +67,7 @@ enum merge_flags {
 enum read_flags {
     READ_DIGEST = 1,  /* the digest alone */
     READ_DURABLE = 2, /* answered once what is told is on disk */
-    READ_DELTA = 4,   /* the object may come as a delta (core/available/coord/coord_delta.h) */
+    READ_DELTA = 4,   /* protocol 9: the sender would accept a delta; it is ignored */
     READ_SUMMARY = 8  /* with READ_DIGEST: the values need not be verified */
 };
 

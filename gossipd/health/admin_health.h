@@ -13,7 +13,7 @@
 #define CLOCKWISE_GOSSIPD_HEALTH_ADMIN_HEALTH_H
 
 #include "base/json.h"
-#include "core/available/coord/availability.h"
+#include "core/available/quorum/availability.h"
 #include "core/catalog/catalog_status.h"
 #include "core/ring/ring_balance.h"
 #include "gossipd/health/admin_group.h"

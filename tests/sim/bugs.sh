@@ -194,8 +194,6 @@ DRAINED_WITHOUT_FALLBACKS 6@113 --scene fallback : the data centre of node .* le
 REMOVED_RETURNS 6 --scene removal : node .* shows write .*, which was deleted and purged
 SHIP_HINT_FORGOTTEN 6 --scene fallback : node .* writes without a hint for data centre
 SHIP_HINT_BEFORE_ACK 6 --scene cut : node .* removes its hint, and data centre .* has .* copies of write
-MISSED_DELTA_SHIPPED 20 --datacenters : node .* removes its hint, and data centre .* has .* copies of write
-MISSED_DELTA_COUNTS 40 --mergeable : write .* was acknowledged with .* durable copies instead of
 SHIP_HINT_OF_CHANGED 6 --scene cut : node .* removes its hint, and data centre .* has .* copies of write
 RELAY_SKIPS_QUORUM 6 --scene cut : node .* removes its hint, and data centre .* has .* copies of write
 REMOTE_COPY_COUNTS 6 --scene cut : write .* was acknowledged with .* durable copies instead of

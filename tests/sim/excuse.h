@@ -27,7 +27,6 @@
     X(AT_LIMIT, "failed requests", "a queue was full, or the key had too many siblings")           \
     X(FUTURE_HINT, "stalled handoffs", "the data has arrived, but its hint is from a clock ahead") \
     X(UNSYNCED_HINT, "delivered hints", "acknowledged before a sync, and lost in a power cut")     \
-    X(EVICTED_REPAIR, "read repairs", "a refused delta's object had left the reader's cache")      \
     X(STALLED_REPAIR, "read repairs", "a pull of their key had lost a message")                    \
     X(VOIDED_REPAIR, "rounds of reads", "repeated, because a receipt had removed a duplicate")     \
     X(JOINED_BY_QUERY, "rounds of reads", "repeated, because a query had caused a join")           \

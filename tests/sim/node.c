@@ -6,7 +6,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/available/coord/coord_delta.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/handoff/ship_gaps.h"
 #include "core/available/large/large_impl.h"
@@ -244,18 +243,6 @@ static void host_reply(void *arg, uint64_t token, const struct coord_reply *repl
     client_reply(s, r, reply);
 }
 
-/* Every mergeable object travels as a delta, and some caches are so small that they lose bases. The runs that count how
- * often a key crosses to another data centre must send none twice. */
-static struct delta_cache *open_deltas(const struct worker *w)
-{
-    struct delta_cache *d = coord_delta_cache(w->coord);
-    uint64_t draw = w->sim->options.seed / 4 + w->node + w->incarnation;
-
-    if (!w->sim->remote_repair_paused)
-        d->conf = (struct delta_conf){.memory_bytes = draw % 3 == 0 ? 2000 : 1 << 20, .seed = draw};
-    return d;
-}
-
 static bool handoff_away(void *arg, uint32_t partition)
 {
     uint64_t horizon_ms;
@@ -428,8 +415,6 @@ void worker_message(struct worker *w, unsigned from_node, unsigned from_worker, 
         s->current_write = m->u.PUT.request_id - 1;
     if (m->kind == MSG_READ_DONE && !s->commands)
         oracle_read_done(s, w, from_node, &m->u.READ_DONE);
-    if (m->kind == MSG_MERGED)
-        oracle_merged(s, w, from_node, &m->u.MERGED);
     if (m->kind == MSG_MERGED && handoff_owns(m->u.MERGED.request))
         handoff_receive(w->handoff, &m->u.MERGED, s->now);
     else
@@ -612,7 +597,6 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
         pages_fill_host(&host);
     w->coord = coord_init(memory_for(&w->memory, coord_size(&s->conf)), &s->conf, &host,
                           &w->scratch_a, &w->scratch_b, (uint16_t)worker, rand_next(sim_rand(s)));
-    handoff_host.deltas = open_deltas(w);
     handoff_conf.in_flight = (uint32_t)sim_range(s, 1, HANDOFFS);
     if (s->dcs != NULL)
         handoff_conf.remote_in_flight >>= sim_range(s, 0, 5);
@@ -649,7 +633,6 @@ static void stop(struct sim *s, unsigned node, unsigned worker, enum end end, bo
     repair_worker_gone(w);
     buf_free(&w->scratch_a);
     buf_free(&w->scratch_b);
-    delta_cache_free(coord_delta_cache(w->coord));
     coord_close(w->coord);
     w->coord = NULL;
     w->handoff = NULL;

@@ -277,19 +277,17 @@ static void read_key(struct sim *s, unsigned k)
     }
 }
 
-/* A repair that a tiny delta cache has evicted takes another read (see oracle_merged()). So does a repair that brings a
- * duplicate to the only replica with its receipt, because that replica corrects only the reader. */
+/* A repair that brings a duplicate to the only replica with its receipt takes another read, because that replica corrects only
+ * the reader. */
 static void read_all(struct sim *s)
 {
     for (int round = 0; round < 3; round++) {
-        uint64_t evicted = s->net.evicted_repairs, voided = s->net.voided_duplicates;
+        uint64_t voided = s->net.voided_duplicates;
 
         for (unsigned k = 0; k < s->keys; k++)
             read_key(s, k);
         sim_run_until(s, s->now + SEC(2));
-        if (s->net.evicted_repairs != evicted)
-            excuse_if(EXCUSE_EVICTED_REPAIR, true);
-        else if (!excuse_if(EXCUSE_VOIDED_REPAIR, s->net.voided_duplicates != voided))
+        if (!excuse_if(EXCUSE_VOIDED_REPAIR, s->net.voided_duplicates != voided))
             return;
     }
 }

@@ -358,7 +358,7 @@ struct net {
     unsigned loss, duplicate, reorder; /* per 1000 messages; only where links lose at all */
     uint64_t lost_at[SIM_KEYS];        /* when a message about that key was last lost */
     uint64_t pages_lost_at[SIM_KEYS];  /* likewise, of a pull of that key */
-    uint64_t messages, repairs, evicted_repairs, forwarded_reads;
+    uint64_t messages, repairs, forwarded_reads;
     uint64_t voided_duplicates;    /* siblings that a receipt has removed */
     uint64_t forwarded[SIM_NODES]; /* writes, by whom they were sent to */
 };
@@ -530,8 +530,6 @@ void oracle_message_lost(struct sim *s, const struct worker *to, const struct ms
 void oracle_read_sent(struct sim *s, const struct worker *from, uint64_t request);
 void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
                       const struct msg_READ_DONE *m);
-void oracle_merged(struct sim *s, const struct worker *to, unsigned from,
-                   const struct msg_MERGED *m);
 
 /* --- receipt.c --- */
 

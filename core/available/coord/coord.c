@@ -115,7 +115,6 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
         c->protocol = 0;
     else if (ring_protocol(view) != 0)
         c->protocol = ring_protocol(view);
-    c->deltas.enabled = c->deltas.conf.memory_bytes > 0 && c->protocol >= PROTOCOL_DELTAS;
     coord_large_configure(c);
     coord_remote_set_view(c);
     coord_degraded_set_view(c);
@@ -462,7 +461,7 @@ static void serve_get_after(struct coord *c, const struct asker *asker,
 void coord_take_merged(struct coord *c, const struct asker *from, const struct msg_MERGED *m)
 {
     struct request *r = table_find(&c->table, m->request);
-    uint16_t member = from->member, worker = from->worker;
+    uint16_t member = from->member;
 
     if (c->cold.receipts > 0 && r != NULL && r->kind == REQUEST_PUT &&
         coord_cold_follow(c, from, &r->pos, &(struct cold){.kind = COLD_MERGED, .merged = *m}))
@@ -474,9 +473,7 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
             return;
         if (m->status == ERR_STALE)
             put_await_ring(&r->u.put);
-        if (m->status == -DELTA_LACKS_BASE)
-            coord_put_send_whole(c, r, target);
-        else if (m->status == -LARGE_LACKS_PAGES)
+        if (m->status == -LARGE_LACKS_PAGES)
             coord_large_offer_patch(c, r, target);
         else
             coord_put_event(c, r,
@@ -490,14 +487,10 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
             return;
         if (m->status == ERR_STALE)
             get_await_ring(&r->u.get);
-        if (m->status == -DELTA_LACKS_BASE)
-            coord_get_repair_whole(c, r, target);
-        else
-            coord_get_event(
-                c, r,
-                (struct get_event){.kind = m->status == 0 ? GET_ON_REPAIRED : GET_ON_FAIL,
-                                   .target = target});
-    } else if (!coord_delta_repaired(c, member, worker, m)) {
+        coord_get_event(c, r,
+                        (struct get_event){.kind = m->status == 0 ? GET_ON_REPAIRED : GET_ON_FAIL,
+                                           .target = target});
+    } else {
         coord_count(c, COORD_LATE_ANSWER, 1);
     }
 }
@@ -517,8 +510,6 @@ void coord_take_read(struct coord *c, const struct asker *from, const struct msg
     uint16_t member = from->member;
     struct request *r = table_find(&c->table, m->request);
     struct slice object = m->object;
-    /* Even a late answer is the base of its sender's next delta. */
-    bool lacks_base = object.len > 0 && coord_delta_receive(c, member, &object) != 0;
     uint8_t target;
 
     if (r == NULL || r->kind != REQUEST_GET) {
@@ -551,10 +542,6 @@ void coord_take_read(struct coord *c, const struct asker *from, const struct msg
         if (!c->cold.running)
             latency_add(&c->latency,
                         since - (since < r->sent_us[target] ? since : r->sent_us[target]));
-        if (lacks_base) {
-            coord_get_ask_whole(c, r, target);
-            return;
-        }
         if (object.len > 0) {
             int rc = coord_get_object(c, r, target, object);
 
@@ -748,7 +735,7 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
     coord_enter(c, now_us, wall_ms);
     if (large_due_us(c->large) <= now_us)
         large_tick(c->large);
-    next = min_u64(ack_expire(c), delta_cache_expire(&c->deltas, now_us));
+    next = ack_expire(c);
     while ((r = table_first(&c->table)) != NULL && r->due_us <= now_us) {
         if (r->kind == REQUEST_PUT)
             tick_put(c, r);

@@ -32,22 +32,13 @@
 #include "core/available/object/hlc.h"
 #include "core/available/object/horizon.h"
 #include "core/available/object/object.h"
+#include "core/available/quorum/quorum_rule.h"
 #include "core/host.h"
 #include "core/proto/msg.h"
 #include "core/ring/position.h"
 #include "core/ring/ring.h"
 
 struct coord;
-
-/* Quorums for keys that begin with `prefix` (longest match wins; the first rule has the empty
- * prefix and holds for all). */
-struct quorum_rule {
-    struct slice prefix; /* borrowed for the life of the coord */
-    uint8_t n, r, w, pr, pw, dw;
-    bool sloppy;
-    bool blocking_repair;
-    bool no_mergeable_types;
-};
 
 struct coord_conf {
     uint32_t requests;    /* coordinated requests in flight, at most LIMIT_REQUESTS */

@@ -53,7 +53,7 @@ static void serve(struct coord *c, struct ack *ack)
         buf_clear(c->scratch_b);
         m.u.READ_DONE.status = ack->status;
         m.u.READ_DONE.object = hold_bytes(&c->holds, &ack->old, c->scratch_b);
-        coord_answer_read(c, &ack->asker, ack->flags, &m);
+        coord_tell(c, &ack->asker, &m);
         hold_drop(&c->holds, &ack->old);
         break;
     }

@@ -444,7 +444,7 @@ static int run(struct coord *c, const struct request *r, struct cold *cold)
     case COLD_PUT_SEND:
         write = table_find(&c->table, r->asker.id);
         if (write != NULL) /* otherwise it has left a hint */
-            coord_put_send_whole(c, write, cold->target);
+            coord_put_resume_send(c, write, cold->target);
         break;
     }
     return 0;

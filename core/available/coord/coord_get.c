@@ -217,7 +217,7 @@ static struct slice key_of(struct coord *c, const struct request *r)
     return hold_bytes(&c->holds, &r->key, c->scratch_b);
 }
 
-static int ask(struct coord *c, struct request *r, const struct get_action *a, bool whole)
+static int ask(struct coord *c, struct request *r, const struct get_action *a)
 {
     uint16_t member = r->member[a->target];
     /* A copy that a power cut may still take is none that the next reader meets. */
@@ -238,9 +238,7 @@ static int ask(struct coord *c, struct request *r, const struct get_action *a, b
     if (a->target >= r->u.get.setup.primaries)
         coord_count(c, COORD_FALLBACK_READ, 1);
     if (r->u.get.state[a->target] == GET_TARGET_FETCHING)
-        coord_count(c, COORD_MISMATCH, !whole);
-    if (a->full && !whole && c->deltas.enabled)
-        m.u.READ.flags |= READ_DELTA;
+        coord_count(c, COORD_MISMATCH, 1);
     if (r->wants_summary && !a->full)
         m.u.READ.flags |= READ_SUMMARY;
     m.u.READ.key = key_of(c, r);
@@ -289,7 +287,7 @@ static __attribute__((noinline)) int defer_action(struct coord *c, struct reques
     return rc;
 }
 
-static int repair(struct coord *c, struct request *r, const struct get_action *a, bool whole)
+static int repair(struct coord *c, struct request *r, const struct get_action *a)
 {
     struct msg m = {.kind = MSG_MERGE,
                     .u.MERGE = {.request = a->full ? r->id : 0,
@@ -309,31 +307,11 @@ static int repair(struct coord *c, struct request *r, const struct get_action *a
     }
     if (c->object.len == 0 || object_is_summary(c->object))
         return -ERR_NOTFOUND;
-    coord_count(c, COORD_READ_REPAIR, !whole);
+    coord_count(c, COORD_READ_REPAIR, 1);
     m.u.MERGE.object = c->object;
     if (a->full)
         m.u.MERGE.repair = r->repair[a->target] = ++c->repairs;
-    uint16_t member = r->member[a->target], worker = r->worker[a->target];
-
-    if (delta_cache_takes(&c->deltas, c->object) && c->host.reachable(c->host.arg, member, worker))
-        return coord_delta_send(c, member, worker, &m, whole);
-    return coord_send(c, member, worker, &m);
-}
-
-void coord_get_ask_whole(struct coord *c, struct request *r, uint8_t target)
-{
-    struct get_action a = {.kind = GET_DO_ASK, .target = target, .full = true};
-
-    if (get_expects(&r->u.get, target) && ask(c, r, &a, true) != 0)
-        coord_get_event(c, r, (struct get_event){.kind = GET_ON_FAIL, .target = target});
-}
-
-void coord_get_repair_whole(struct coord *c, struct request *r, uint8_t target)
-{
-    struct get_action a = {.kind = GET_DO_REPAIR, .target = target, .full = true};
-
-    if (repair(c, r, &a, true) != 0)
-        coord_get_event(c, r, (struct get_event){.kind = GET_ON_FAIL, .target = target});
+    return coord_send(c, r->member[a->target], r->worker[a->target], &m);
 }
 
 static bool is_live(struct coord *c, struct slice object)
@@ -387,10 +365,10 @@ void coord_get_event(struct coord *c, struct request *r, struct get_event event)
 
             switch ((enum get_action_kind)a->kind) {
             case GET_DO_ASK:
-                rc = ask(c, r, a, false);
+                rc = ask(c, r, a);
                 break;
             case GET_DO_REPAIR:
-                rc = repair(c, r, a, false);
+                rc = repair(c, r, a);
                 break;
             case GET_DO_BLAME:
                 coord_blame(c, r, a->target);
@@ -425,7 +403,7 @@ int coord_get_resume(struct coord *c, struct request *r, const struct get_action
         tell(c, r, a);
     else if (a->kind == GET_DO_REPLY)
         answer(c, &r->asker, status, slice_of(NULL, 0));
-    else if (status != 0 || repair(c, r, a, false) != 0)
+    else if (status != 0 || repair(c, r, a) != 0)
         coord_get_event(c, r, (struct get_event){.kind = GET_ON_FAIL, .target = a->target});
     if (--r->cold_actions == 0 && r->u.get.closed)
         coord_release(c, r);

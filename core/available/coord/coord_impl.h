@@ -10,7 +10,6 @@
  *   coord_change.c   both of them while the ring changes, and what replicas let count
  *   coord_repeat.c   requests that are repeated with a newer ring
  *   coord_replica.c  this worker as a replica: MERGE and READ of others, merging into the own vnode
- *   coord_delta.c    large mergeable objects as deltas
  *   coord_remote.c   hints for other data centres, and the relay of their writes
  *   coord_after.c    reads that must cover a context
  *   coord_query.c    reads of large collections
@@ -26,7 +25,6 @@
 #define CLOCKWISE_CORE_COORD_IMPL_H
 
 #include "core/available/coord/coord.h"
-#include "core/available/coord/coord_delta.h"
 #include "core/available/quorum/get.h"
 #include "core/available/quorum/put.h"
 #include "core/planted.h"
@@ -119,7 +117,7 @@ struct ack {
     uint64_t request;     /* ACK_REQUEST */
     uint64_t digest;      /* ACK_READ */
     struct hold context, old;
-    uint32_t flags;  /* enum put_result_flags; ACK_READ: enum read_flags */
+    uint32_t flags;  /* enum put_result_flags */
     uint32_t repair; /* ACK_MERGE: its number */
     uint8_t kind;    /* enum ack_kind */
     uint8_t status;  /* ACK_READ: what the replica lacks, as in READ_DONE */
@@ -409,7 +407,6 @@ struct coord {
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
     struct holds holds;
     struct latency latency;
-    struct delta_cache deltas;
     struct suspicion suspicions[LIMIT_MEMBERS];
     struct suspicion lacking[LIMIT_MEMBERS]; /* said that they did not have all yet */
     uint64_t object_of; /* request whose object is at hand in `object`; 0: none */
@@ -584,8 +581,8 @@ void coord_put_replicate(struct coord *c, const struct asker *asker, const struc
 int coord_put_repeat(struct coord *c, struct request *r, const struct place *place,
                      struct slice key);
 void coord_put_event(struct coord *c, struct request *r, struct put_event event);
-/* The target lacks the base of its delta, or the object had to be fetched. */
-void coord_put_send_whole(struct coord *c, struct request *r, uint8_t target);
+/* Run a COLD_PUT_SEND: the object has been fetched. */
+void coord_put_resume_send(struct coord *c, struct request *r, uint8_t target);
 
 void coord_put_keep_hint(struct coord *c, struct request *r, uint8_t primary);
 
@@ -596,9 +593,6 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
 int coord_get_repeat(struct coord *c, struct request *r, const struct place *place,
                      struct slice key);
 void coord_get_event(struct coord *c, struct request *r, struct get_event event);
-/* The base of a delta was missing: in the target's answer, or in its repair. */
-void coord_get_ask_whole(struct coord *c, struct request *r, uint8_t target);
-void coord_get_repair_whole(struct coord *c, struct request *r, uint8_t target);
 /* 0, or a wait_reason: the read has not changed. */
 int coord_get_object(struct coord *c, struct request *r, uint8_t target, struct slice object);
 /* Run a COLD_GET_ACTION, or fail it with a status. Returns 0 when it has ended, or -ERR_COLD. */
@@ -661,8 +655,5 @@ int coord_merge_with(struct coord *c, struct slice own, const struct slice *expe
                      struct slice incoming, struct merged *out);
 void coord_serve_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m);
 void coord_serve_read(struct coord *c, const struct asker *asker, const struct msg_READ *m);
-/* Send the READ_DONE for a READ with these flags. */
-void coord_answer_read(struct coord *c, const struct asker *asker, uint32_t flags,
-                       const struct msg *m);
 
 #endif

@@ -606,8 +606,6 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
         return 0;
     if (rc == 0) {
         /* The store takes the old object out of the host's hands. */
-        if (delta_cache_takes(&c->deltas, job->old) && (!alone || c->has_remote_sites))
-            delta_cache_note_replaced(&c->deltas, job->old, c->now_us);
         ack.context = hold_keep(&c->holds, job->context);
         if ((put->flags & PUT_RETURN_OLD) != 0)
             ack.old = hold_keep(&c->holds, job->old);
@@ -756,7 +754,7 @@ static bool is_spare(const struct coord *c, const struct request *r, uint8_t tar
     return put_can_spare(&r->u.put, target, unreachable);
 }
 
-static int send_object(struct coord *c, struct request *r, const struct put_action *a, bool whole)
+static int send_object(struct coord *c, struct request *r, const struct put_action *a)
 {
     struct msg m = {.kind = MSG_MERGE,
                     .u.MERGE = {.request = r->id,
@@ -785,23 +783,19 @@ static int send_object(struct coord *c, struct request *r, const struct put_acti
     if (a->primary != PUT_NOBODY) {
         m.u.MERGE.hint = slice_of(c->view->members[r->member[a->primary]].id.b, NODE_ID_BYTES);
         m.u.MERGE.repair = r->u.put.pulling >> a->target & 1; /* as for a blocking read repair */
-        coord_count(c, COORD_FALLBACK_WRITE, !whole);
+        coord_count(c, COORD_FALLBACK_WRITE, 1);
     }
-    if (delta_cache_takes(&c->deltas, c->object))
-        return coord_delta_send(c, r->member[a->target], r->worker[a->target], &m, whole);
     return c->host.send(c->host.arg, r->member[a->target], r->worker[a->target], &m);
 }
 
-void coord_put_send_whole(struct coord *c, struct request *r, uint8_t target)
+void coord_put_resume_send(struct coord *c, struct request *r, uint8_t target)
 {
     const struct put *p = &r->u.put;
     struct put_action a = {.kind = PUT_DO_SEND, .target = target, .primary = p->holds_for[target]};
 
     if (p->state[target] != PUT_TARGET_SENT && p->state[target] != PUT_TARGET_LATE)
         return;
-    if (COORD_BUG(MISSED_DELTA_COUNTS))
-        coord_put_event(c, r, (struct put_event){.kind = PUT_ON_ACK, .target = target});
-    else if (send_object(c, r, &a, true) != 0)
+    if (send_object(c, r, &a) != 0)
         coord_put_event(c, r, (struct put_event){.kind = PUT_ON_FAIL, .target = target});
 }
 
@@ -849,7 +843,7 @@ void coord_put_event(struct coord *c, struct request *r, struct put_event event)
 
             switch ((enum put_action_kind)a->kind) {
             case PUT_DO_SEND:
-                if (send_object(c, r, a, false) != 0) {
+                if (send_object(c, r, a) != 0) {
                     ASSERT(end <= LIMIT_WALK);
                     queue[end++] = (struct put_event){.kind = PUT_ON_FAIL, .target = a->target};
                 }

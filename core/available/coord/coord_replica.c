@@ -126,8 +126,6 @@ static int merge_with_vnode(struct coord *c, uint32_t partition, const struct po
     if (rc == 0 && !COORD_BUG(MERGE_OVERWRITES)) {
         rc = merge_objects(c, own, coord_receipt_heir(c), out);
         rc = rc != 0 ? rc : admit(c, pos, out);
-        if (rc == 0 && out->news && delta_cache_takes(&c->deltas, own))
-            delta_cache_note_replaced(&c->deltas, own, c->now_us);
         return rc != 0 ? rc : coord_receipt_keep(c, partition, pos, false);
     }
     out->object = c->theirs.encoded;
@@ -329,20 +327,16 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
     return 0;
 }
 
+/* A node of protocol 9 may send a delta in place of the object of a MERGE. Its first byte is one that no object has as its format.
+ * The replica answers that it lacks the delta's base, and the sender then sends the whole object. */
+#define MERGE_DELTA_FORMAT 0x80
+#define MERGE_LACKS_BASE   (-ERR_BEHIND)
+
 void coord_serve_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m)
 {
-    struct msg_MERGE whole;
-    int rc = 0;
+    bool is_delta = m->object.len > 0 && m->object.data[0] == MERGE_DELTA_FORMAT;
+    int rc = is_delta ? MERGE_LACKS_BASE : merge(c, asker, m);
 
-    /* Local handoff bypasses the sender's cache. */
-    if (delta_cache_is_delta(m->object) ||
-        (delta_cache_takes(&c->deltas, m->object) && !(m->flags & MERGE_HANDOFF))) {
-        whole = *m;
-        m = &whole;
-        rc = coord_delta_receive(c, asker->member, &whole.object);
-    }
-    if (rc == 0)
-        rc = merge(c, asker, m);
     if (wait_is_needed(rc) && (rc = coord_cold_merge(c, rc, asker, m)) == 0)
         return;
     if (m->epoch != 0 && c->view != NULL && m->epoch != c->view->epoch)
@@ -412,11 +406,9 @@ static int read_own(struct coord *c, const struct asker *asker, const struct msg
 
 /* Answer when all that is here now is on disk. 1: that is the case, or there will never be room for the answer until
  * then. */
-static int answer_durable(struct coord *c, const struct asker *asker, uint32_t flags,
-                          const struct msg_READ_DONE *m)
+static int answer_durable(struct coord *c, const struct asker *asker, const struct msg_READ_DONE *m)
 {
-    struct ack ack = {
-        .kind = ACK_READ, .asker = *asker, .lsn = c->last_lsn, .digest = m->digest, .flags = flags};
+    struct ack ack = {.kind = ACK_READ, .asker = *asker, .lsn = c->last_lsn, .digest = m->digest};
     uint32_t blocks = hold_blocks(m->object.len);
 
     if (c->last_lsn <= c->acks.done || m->digest == 0 || blocks > c->holds.count / 2 ||
@@ -429,15 +421,6 @@ static int answer_durable(struct coord *c, const struct asker *asker, uint32_t f
     ack.old = hold_keep(&c->holds, m->object);
     ack_push(c, &c->acks, &ack);
     return 0;
-}
-
-void coord_answer_read(struct coord *c, const struct asker *asker, uint32_t flags,
-                       const struct msg *m)
-{
-    if (delta_cache_takes(&c->deltas, m->u.READ_DONE.object))
-        (void)coord_delta_send(c, asker->member, asker->worker, m, !(flags & READ_DELTA));
-    else
-        coord_tell(c, asker, m);
 }
 
 void coord_serve_read(struct coord *c, const struct asker *asker, const struct msg_READ *m)
@@ -453,11 +436,11 @@ void coord_serve_read(struct coord *c, const struct asker *asker, const struct m
         coord_count(c, COORD_STALE_EPOCH, 1);
     coord_count(c, COORD_READ, 1);
     if (rc == 0 && (m->flags & READ_DURABLE) != 0) {
-        rc = answer_durable(c, asker, m->flags, &answer.u.READ_DONE);
+        rc = answer_durable(c, asker, &answer.u.READ_DONE);
         if (rc == 0)
             return;
     }
     if (rc < 0)
         answer.u.READ_DONE = (struct msg_READ_DONE){.request = m->request, .status = (uint32_t)-rc};
-    coord_answer_read(c, asker, m->flags, &answer);
+    coord_tell(c, asker, &answer);
 }

@@ -56,7 +56,6 @@ struct handoff_conf {
 /* What handoff asks of its host. None may call back, and none blocks. */
 struct handoff_host {
     void *arg;
-    struct delta_cache *deltas; /* the coordinator's; NULL: objects are shipped whole */
     /* As in core/available/coord/coord.h. */
     int (*send)(void *arg, uint16_t member, uint16_t worker, const struct msg *m);
     bool (*reachable)(void *arg, uint16_t member, uint16_t worker);

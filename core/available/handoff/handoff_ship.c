@@ -6,7 +6,6 @@
 #include "base/number.h"
 #include "base/token_bucket.h"
 #include "base/varint.h"
-#include "core/available/coord/delta_cache.h"
 #include "core/available/handoff/ship_gaps.h"
 #include "core/planted.h"
 #include "core/ring/datacenter.h"
@@ -42,7 +41,6 @@ struct entry {
     uint16_t next;           /* in the queue, or among the free ones */
     uint16_t next_in_bucket; /* of the index by position */
     uint8_t state;           /* enum entry_state */
-    bool whole;              /* the relay lacked the base of the last delta */
 };
 
 /* The search for hints that have no entry. */
@@ -297,19 +295,11 @@ static void acknowledge(const struct ship *s, struct lane *l, struct entry *e)
         l->halved_sequence = e->sequence; /* keeps up with a sequence that wraps around */
     if (e->state == ENTRY_OUTDATED) {
         e->since_ms = e->outdated_ms;
-        e->whole = false;
         push(l, e);
         return;
     }
     s->host->remove(s->host->arg, partition_of(s, e), &l->target, &e->pos);
     release(s, l, e);
-}
-
-static void queue_whole(struct lane *l, struct entry *e)
-{
-    leave_window(l, e);
-    e->whole = true;
-    push(l, e);
 }
 
 /* The relay is pulling the key's pages. Another relay would pull them again, and the other keys need not slow down. */
@@ -331,10 +321,8 @@ void ship_receive(struct ship *s, const struct msg_MERGED *m)
 
     if (!is_in_flight(e) || e->sequence != (uint32_t)(m->request >> 16))
         return;
-    if (m->status == 0 || (m->status == -DELTA_LACKS_BASE && COORD_BUG(MISSED_DELTA_SHIPPED)))
+    if (m->status == 0)
         acknowledge(s, l, e);
-    else if (m->status == -DELTA_LACKS_BASE && !e->whole)
-        queue_whole(l, e);
     else if (m->status == ERR_AGAIN)
         postpone(s, l, e);
     else
@@ -484,19 +472,12 @@ static int send_entry(struct ship *s, uint8_t lane, struct entry *e, uint64_t no
         if (!COORD_BUG(ENTRUSTED_WITHOUT_HINT))
             m.u.MERGE.hint = slice_of(l->target.b, NODE_ID_BYTES);
     }
-    struct slice object = m.u.MERGE.object;
-    bool cached = host->deltas != NULL && delta_cache_takes(host->deltas, object) && !entrusts(s);
-
-    if (cached && !e->whole)
-        m.u.MERGE.object = delta_cache_pack(host->deltas, to, object);
     e->to = to;
     e->worker = ring_worker_of(partition, s->view->members[to].workers);
     e->bytes = (uint32_t)m.u.MERGE.object.len + FRAME_BYTES;
     rc = host->send(host->arg, to, e->worker, &m);
     if (rc != 0)
         return rc;
-    if (cached)
-        delta_cache_note_sent(host->deltas, to, object, now_us);
     e->state = ENTRY_IN_FLIGHT;
     e->sequence = s->sequence++;
     e->sent_us = now_us;

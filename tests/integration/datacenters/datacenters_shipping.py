@@ -93,7 +93,7 @@ def a_write_crosses_once():
 
 
 @case
-def changes_of_large_collections_cross_as_deltas():
+def only_the_changes_of_large_collections_cross():
     names = [f"player:{i:040}" for i in range(2000)]
     write(1, ("SADD", "players", *names), ("HSET", "levels", *(word for name in names for word in (name, 0))),
           ("ZADD", "scores", *(word for name in names for word in (0, name))))

@@ -106,7 +106,7 @@ static unsigned key_of_message(const struct sim *s, const struct worker *to, con
     }
 }
 
-/* A message that names no key, such as a delta, may have concerned any. */
+/* A message that names no key may have concerned any. */
 void oracle_message_lost(struct sim *s, const struct worker *to, const struct msg *m)
 {
     unsigned key = key_of_message(s, to, m);

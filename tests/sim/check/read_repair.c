@@ -3,7 +3,6 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/available/coord/coord_delta.h"
 #include "tests/sim/excuse.h"
 #include "tests/sim/pages.h"
 
@@ -14,7 +13,6 @@ struct stale { /* a replica that a read has found */
     unsigned key, reader, replica;
     uint64_t found_at;
     struct blob *whole; /* what the reader had */
-    bool evicted;       /* the replica has refused a delta whose object the reader no longer had */
     struct stale *next;
 };
 
@@ -37,22 +35,6 @@ bool oracle_is_away(const struct sim *s, unsigned node, unsigned k)
                            &horizon_ms) == STANDING_AWAY;
 }
 
-/* If the replica refuses a repair's delta, the reader takes the whole object from its cache. Some simulated caches are so small that
- * they evict it within that round trip. */
-void oracle_merged(struct sim *s, const struct worker *to, unsigned from,
-                   const struct msg_MERGED *m)
-{
-    const struct delta_cache *d = coord_delta_cache(to->coord);
-
-    if (m->status != -DELTA_LACKS_BASE ||
-        delta_cache_last_sent(d, m->request, s->node[to->node].member_of[from]).len > 0)
-        return;
-    s->net.evicted_repairs++;
-    for (struct stale *x = s->stale; x != NULL; x = x->next)
-        x->evicted |= x->reader == to->node && x->replica == from &&
-                      m->request == delta_cache_key_id(d, slice_of(x->whole->bytes, x->whole->len));
-}
-
 static void check_repaired(struct sim *s, const struct event *e)
 {
     struct stale *stale = e->p;
@@ -73,7 +55,6 @@ static void check_repaired(struct sim *s, const struct event *e)
         bool stalled = pages_pull_stalled_since(s, stale->key, stale->found_at);
 
         if (!excuse_if(EXCUSE_DAMAGED_REPAIR, missed && damaged) &&
-            !excuse_if(EXCUSE_EVICTED_REPAIR, missed && stale->evicted) &&
             !excuse_if(EXCUSE_STALLED_REPAIR, missed && stalled) && missed)
             sim_fail(s, "%s: a read by node %u has found node %u stale and has not repaired it",
                      s->key[stale->key].name, stale->reader, stale->replica);
@@ -129,7 +110,7 @@ void oracle_read_done(struct sim *s, struct worker *to, unsigned from,
     struct stale *stale = malloc(sizeof *stale);
 
     ASSERT(stale != NULL);
-    *stale = (struct stale){k, to->node, from, s->now, copy_of(image->object[k]), false, s->stale};
+    *stale = (struct stale){k, to->node, from, s->now, copy_of(image->object[k]), s->stale};
     s->stale = stale;
     sim_after(s, SEC(2), check_repaired, stale, 0, 0);
 }

@@ -266,6 +266,26 @@ static void a_relay_answers_when_its_quorum_is_durable(void **state)
     assert_int_equal(remote_hints(west), 0);
 }
 
+static void a_shipped_delta_of_protocol_9_lacks_its_base(void **state)
+{
+    struct msg m = {.kind = MSG_MERGE, .u.MERGE = {.request = SHIPPED, .flags = MERGE_SHIPPED}};
+    struct kit_node *from = primary(east, 0), *relay = primary(west, 0);
+    struct buf delta = {0};
+
+    (void)state;
+    write_east(0, set("a"));
+    kit_delta(from->records[0].bytes, &delta);
+    m.u.MERGE.object = buf_slice(&delta);
+    coord_receive(relay->coord, from->member + NODES, 0, &m, west->now_us, west->wall_ms);
+    settle();
+    assert_true(acks == 1 && last_status == ERR_BEHIND);
+    assert_null(relay->records[0].bytes.data);
+    ship(relay);
+    settle();
+    assert_true(acks == 2 && last_status == 0);
+    buf_free(&delta);
+}
+
 static void a_relay_without_a_quorum_refuses(void **state)
 {
     (void)state;
@@ -461,6 +481,7 @@ int main(void)
         TEST(the_idempotency_records_of_a_hot_key_are_shipped_too),
         TEST(a_remote_node_never_makes_a_local_quorum),
         TEST(a_relay_answers_when_its_quorum_is_durable),
+        TEST(a_shipped_delta_of_protocol_9_lacks_its_base),
         TEST(a_relay_without_a_quorum_refuses),
         TEST(relayed_writes_leave_room_for_clients),
         TEST(a_value_behind_the_watermark_is_acknowledged_and_stays_deleted),

@@ -139,8 +139,8 @@ static void boot(uint32_t window)
                                 .seed = seed += 1000003,
                                 .remote_in_flight = window,
                                 .remote_timeout_ms = TIMEOUT_MS};
-    struct handoff_host host = {NULL, NULL, send, reachable,   is_away,     owes,
-                                scan, load, NULL, remove_hint, saturated_us};
+    struct handoff_host host = {NULL, send, reachable, is_away,     owes,
+                                scan, load, NULL,      remove_hint, saturated_us};
 
     free(w.h);
     w.h = handoff_init(aligned_alloc(16, handoff_size(&conf)), &conf, &host);

@@ -1,4 +1,4 @@
-/* Tests of core/available/coord/availability.c. */
+/* Tests of core/available/quorum/availability.c. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -7,7 +7,7 @@
 
 #include <cmocka.h>
 
-#include "core/available/coord/availability.h"
+#include "core/available/quorum/availability.h"
 
 static struct ring_view view;
 static struct ring_index ring;

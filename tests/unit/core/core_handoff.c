@@ -132,8 +132,8 @@ static struct world *world(uint32_t in_flight, uint32_t per_second)
                                 .per_second = per_second,
                                 .timeout_ms = 100,
                                 .idle_ms = 50};
-    struct handoff_host host = {&w,   NULL, send,  reachable,   is_away,     owes,
-                                scan, load, probe, remove_hint, saturated_us};
+    struct handoff_host host = {&w,   send, reachable, is_away,     owes,
+                                scan, load, probe,     remove_hint, saturated_us};
 
     memset(&w, 0, sizeof w);
     w.view.epoch = 1;

@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "base/varint.h"
 #include "core/available/coord/coord.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/handoff/handoff.h"
@@ -646,6 +647,20 @@ static inline void kit_repair(struct kit *k)
     }
     free(a);
     free(b);
+}
+
+/* Append a delta of protocol 9 that gives this object, with the object itself as its base:
+ * 0x80 0(3) length(4) base_checksum(8) key, and one step of no literal bytes and a copy from offset 0. */
+static inline void kit_delta(struct slice object, struct buf *out)
+{
+    uint8_t head[16] = {0x80}, step[2 + VARINT_MAX] = {0};
+    size_t step_len = (size_t)(varint_store(step + 1, object.len) + 1 - step);
+    struct slice key;
+
+    store_le32(head + 4, (uint32_t)object.len);
+    memcpy(head + 8, object.data + 8, 8);
+    ASSERT(object_peek_key(object, &key) == 0 && buf_append(out, head, sizeof head) == 0 &&
+           buf_append_string(out, key) == 0 && buf_append(out, step, step_len) == 0);
 }
 
 #endif

@@ -7,7 +7,6 @@
 #include "base/log.h"
 #include "base/number.h"
 #include "base/rand.h"
-#include "core/available/coord/coord_delta.h"
 #include "core/available/handoff/handoff.h"
 #include "core/available/object/object.h"
 #include "core/ring/datacenter.h"
@@ -738,7 +737,6 @@ int handoff_host_open(struct worker *w)
                                 .remote_in_flight = HANDOFF_REMOTE_IN_FLIGHT,
                                 .remote_timeout_ms = REMOTE_TIMEOUT_MS};
     struct handoff_host host = {.arg = w,
-                                .deltas = coord_delta_cache(w->coord),
                                 .send = host_send,
                                 .reachable = host_reachable,
                                 .away = host_away,

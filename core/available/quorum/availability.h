@@ -4,7 +4,8 @@
 #ifndef CLOCKWISE_CORE_AVAILABILITY_H
 #define CLOCKWISE_CORE_AVAILABILITY_H
 
-#include "core/available/coord/coord.h"
+#include "core/available/quorum/quorum_rule.h"
+#include "core/ring/ring.h"
 
 /* Numbers of partitions. */
 struct availability {

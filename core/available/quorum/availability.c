@@ -1,5 +1,5 @@
 /* Which partitions can get their quorums: see availability.h. */
-#include "core/available/coord/availability.h"
+#include "core/available/quorum/availability.h"
 
 #include "base/number.h"
 
