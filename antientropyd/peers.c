@@ -679,11 +679,6 @@ bool peer_is_remote(const struct peer *p)
     return p->datacenter != 0;
 }
 
-uint8_t peer_protocol(const struct peer *p)
-{
-    return p->protocol;
-}
-
 uint64_t peer_bytes(const struct peer *p)
 {
     return p->bytes;

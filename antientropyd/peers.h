@@ -61,8 +61,6 @@ bool peer_is_ours(const struct peer *p);
 bool peer_is_remote(const struct peer *p);
 /* Is it remote, or has it never answered a request as fast as a node on the same network does? */
 bool peer_is_far(const struct peer *p);
-/* The protocol version that both speak; 0 before the handshake. */
-uint8_t peer_protocol(const struct peer *p);
 /* Bytes sent and received so far. */
 uint64_t peer_bytes(const struct peer *p);
 /* Bytes of the message that was queued, or is being told, last. */

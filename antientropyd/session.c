@@ -35,8 +35,7 @@ static int host_send(void *arg, const struct repair *m)
         return -ERR_CLOSED;
     struct repair copy = *m;
 
-    if (m->kind == REPAIR_OPENED && s->open.since != 0 &&
-        peer_protocol(s->peer) >= PROTOCOL_COPY_PROGRESS)
+    if (m->kind == REPAIR_OPENED && s->open.since != 0)
         copy.u.OPENED.bytes = s->vnode.bytes;
     int rc = peer_send(s->peer, &copy);
 
@@ -767,7 +766,7 @@ static uint64_t window_of(const struct session *s)
     const struct antientropyd *a = s->owner;
     uint64_t bandwidth = s->remote ? datacenters_bandwidth(a) : a->pace.budget, sharers = 1;
 
-    if (!peer_is_far(s->peer) || peer_protocol(s->peer) < PROTOCOL_WIDE_REPAIR)
+    if (!peer_is_far(s->peer))
         return 0;
     for (int i = first_slot(s->remote); i < end_of_slots(s->remote); i++) {
         const struct session *other = &a->sessions[i];

@@ -260,7 +260,7 @@ static void save_place(struct antientropyd *a, uint64_t bytes)
         return;
     saved->unsaved_bytes = 0;
     saved->pass = pass;
-    if (has_ended ? saved->len == 0 : ring_protocol(&a->view) < PROTOCOL_SCRUB_PLACE)
+    if (has_ended && saved->len == 0)
         return;
     saved->len = has_ended ? 0 : sizeof saved->bytes;
     memcpy(store_le32(store_le32(saved->bytes, a->verify_partition), a->verify_leaf),

@@ -166,10 +166,6 @@ bool worker_turn_ring(struct worker *w)
     w->engine.wall_ms = clock_wall_ms(); /* the view may have corrected the clock */
     store_set_disk(w->store, w->view.disk);
     store_keep_expired(w->store, w->view.clock_unconfirmed != 0);
-#ifndef __x86_64__
-    mergeable_set_score_precision(w->engine.protocol < PROTOCOL_PORTABLE_SCORES ? REAL_QUAD
-                                                                                : REAL_EXTENDED);
-#endif
     coord_set_view(w->coord, &w->view, &w->ring_index);
     group_host_view(w);
     pubsub_view(w->engine.pubsub, &w->view);

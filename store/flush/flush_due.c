@@ -29,8 +29,7 @@ static int expire_row(struct flush *f, const struct position *pos)
         return err == -ERR_NOTFOUND ? 0 : err;
     buf_clear(&f->bucket);
     while ((rc = bucket_next(before, &at, &f->reader)) == 1 && err == 0) {
-        int changed = object_drop_expired(&f->reader.object, f->v->work.now_ms, f->v->work.protocol,
-                                          &f->bucket);
+        int changed = object_drop_expired(&f->reader.object, f->v->work.now_ms, &f->bucket);
 
         if (changed < 0)
             return changed;

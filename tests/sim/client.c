@@ -8,7 +8,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
-#include "core/protocol.h"
 #include "tests/sim/excuse.h"
 #include "tests/sim/mergeable/history.h"
 #include "tests/sim/pages.h"
@@ -430,7 +429,7 @@ static void act(struct sim *s, unsigned client)
     case CLIENT_PLAIN:
         if (sim_percent(s, 45))
             begin_read(s, client);
-        else if (s->protocol >= PROTOCOL_FORMAT_2 && sim_percent(s, 25))
+        else if (sim_percent(s, 25))
             begin_expire(s, client);
         else
             begin_write(s, client, false, delete, 0);

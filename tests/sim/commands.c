@@ -3,7 +3,6 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -110,7 +109,6 @@ static void set_up(struct sim *s, uint32_t leaf_bytes)
     s->net.jitter_us = sim_range(s, 10, 4000);
     s->sync_us = sim_range(s, 200, 5000);
     s->block = 32;
-    s->protocol = PROTOCOL_NEWEST;
     s->rule[0] = (struct quorum_rule){.prefix = slice_str(""),
                                       .n = 3,
                                       .r = 2,

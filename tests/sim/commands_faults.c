@@ -85,7 +85,7 @@ static void drop_expired(struct sim *s, unsigned key)
             continue;
         ASSERT(object_open(&o, slice_of(b->bytes, b->len)) == 0);
         buf_clear(&out);
-        if (object_drop_expired(&o, node_wall_ms(s, n), s->protocol, &out) != 1)
+        if (object_drop_expired(&o, node_wall_ms(s, n), &out) != 1)
             continue;
         ASSERT(disk_store(w, key, slice_of(buf_head(&out), buf_len(&out)), &lsn) == 0);
         worker_turn(w);

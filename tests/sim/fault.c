@@ -4,7 +4,6 @@
 
 #include "base/check.h"
 #include "base/hash.h"
-#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -311,7 +310,7 @@ void fault_start(struct sim *s)
     /* Drawn apart, so that the other runs keep their faults. */
     if (hash64_seed(&s->options.seed, sizeof s->options.seed, 2) % 6 == 0 && s->dcs == NULL)
         sim_after(s, SEC(1), move_apart, NULL, 0, 0);
-    if (s->options.seed % 11 == 8 && s->protocol >= PROTOCOL_DEGRADED_NODES)
+    if (s->options.seed % 11 == 8)
         sim_after(s, SEC(1), misjudge, NULL, 0, 0);
     if (sim_percent(s, 30)) {
         s->net.loss = (unsigned)sim_range(s, 0, 30);

@@ -28,7 +28,7 @@ static void make_members(struct sim *s, struct ring_view *v)
         m->workers = (uint16_t)s->workers;
         m->weight = n < s->nodes - s->spares ? 100 : 0;
         m->state = MEMBER_ALIVE;
-        m->protocol = s->protocol;
+        m->protocol = PROTOCOL_NEWEST;
     }
 }
 
@@ -156,9 +156,7 @@ static void set_up(struct sim *s)
     /* Few: so that a vnode restored from a backup soon has dots to issue twice. */
     s->block = (unsigned)(s->amnesia ? sim_range(s, 2, 4) : sim_range(s, 4, 32));
     s->handoff_always = sim_percent(s, 70);
-    s->protocol = sim_percent(s, 80) || s->mergeable ? PROTOCOL_NEWEST : PROTOCOL_READ_FIRST - 1;
-    if (s->mergeable && s->options.seed % 7 == 0 && !relaxed_uses_scripts())
-        s->protocol = PROTOCOL_DROPPED_RUNS - 1;
+    rand_next(sim_rand(s)); /* keeps what the pinned seeds do */
     set_up_repair(s);
     s->wrong_clocks &= n > 1; /* a single replica has nobody to compare its clock with */
     make_quorums(s, n);

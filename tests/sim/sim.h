@@ -788,9 +788,8 @@ struct sim {
     unsigned reference; /* a node whose ring is everybody's in the end */
     uint32_t removed;   /* bit per node: taken out by force, never to come back */
     bool chaos, clients_stopped;
-    uint8_t protocol; /* that all nodes speak */
-    bool commands;    /* the run of commands.h */
-    bool mergeable;   /* the run of mergeable/mergeable.h */
+    bool commands;  /* the run of commands.h */
+    bool mergeable; /* the run of mergeable/mergeable.h */
     /* the oracle */
     unsigned keys, rows;
     unsigned first_row[SIM_PARTITIONS]; /* see FOR_ROWS */

@@ -193,8 +193,8 @@ void exchange_begin(struct exchange *x, uint32_t number, const struct exchange_s
 void exchange_serve(struct exchange *x, const struct exchange_side *mine,
                     const struct repair_OPEN *open);
 
-/* The bytes of objects that the running exchange may have in flight from now on. Above EXCHANGE_BATCH it is wide, which
- * needs PROTOCOL_WIDE_REPAIR. A responder never sends more than the initiator asks for. */
+/* The bytes of objects that the running exchange may have in flight from now on. Above EXCHANGE_BATCH it is wide.
+ * A responder never sends more than the initiator asks for. */
 void exchange_set_window(struct exchange *x, uint64_t bytes);
 
 /* A message of this exchange from the other end. 0, or -ERR_FORMAT: it broke the rules; the exchange has

@@ -6,7 +6,6 @@
 #include "base/err.h"
 #include "base/varint.h"
 #include "core/planted.h"
-#include "core/protocol.h"
 
 enum {
     FIRST_US = 500000, /* over which the first exchanges with a peer are spread */
@@ -28,7 +27,7 @@ enum {
 enum progress_flags {
     PROGRESS_CARRIES = 1, /* the sender can repair this partition with that data centre */
     PROGRESS_HINTS = 2,   /* the sender has a backlog of hints for it */
-    PROGRESS_GAP = 4      /* the sender hands off a vnode with an open gap; PROTOCOL_WATERMARKS */
+    PROGRESS_GAP = 4      /* the sender hands off a vnode with an open gap */
 };
 
 /* ---- hints ---- */
@@ -129,9 +128,7 @@ void remote_schedule_describe(const struct remote *r, struct remote_time now,
         entry = store_le64(store_le64(entry, s->id), r->vnodes[side->partition].in[slot].fresh_ms);
         *entry = (uint8_t)((carries(r, side->partition, slot) ? PROGRESS_CARRIES : 0) |
                            (now.mono_us < s->own_hints_until_us ? PROGRESS_HINTS : 0));
-        if ((side->flags & EXCHANGE_SURPLUS) != 0 &&
-            remote_gaps_is_open(r, side->partition, slot) &&
-            ring_protocol(r->view) >= PROTOCOL_WATERMARKS)
+        if ((side->flags & EXCHANGE_SURPLUS) != 0 && remote_gaps_is_open(r, side->partition, slot))
             *entry |= PROGRESS_GAP;
         side->progress.len += EXCHANGE_PROGRESS_ENTRY;
     }

@@ -17,7 +17,6 @@
 #include "core/available/coord/coord_remote.h"
 #include "core/available/coord/coord_repeat.h"
 #include "core/available/coord/coord_rmw.h"
-#include "core/protocol.h"
 
 /* Where the parts of a coordinator lie in its memory. */
 struct layout {
@@ -110,11 +109,6 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
     CHECK_MAGIC(c, COORD_MAGIC);
     c->view = view;
     c->index = index;
-    /* A new ring can arrive before its new member's version. Until then the older ring's result holds. */
-    if (view == NULL || view->epoch == 0)
-        c->protocol = 0;
-    else if (ring_protocol(view) != 0)
-        c->protocol = ring_protocol(view);
     coord_large_configure(c);
     coord_remote_set_view(c);
     coord_degraded_set_view(c);
@@ -290,8 +284,9 @@ static bool coordinates_here(const struct coord *c, const struct place *place)
     return place->mine && place->self < place->n && c->degraded <= DEGRADED_LINK;
 }
 
-int coord_route_put(struct coord *c, const struct asker *asker, const struct place *place,
-                    const struct msg_PUT *put)
+/* Coordinate a client's write here or forward it. 0 or -ERR_BUSY. */
+static int route_put(struct coord *c, const struct asker *asker, const struct place *place,
+                     const struct msg_PUT *put)
 {
     int rc = coordinates_here(c, place) ? coord_put_here(c, asker, place, put)
                                         : coord_forward_put(c, asker, place, put, 0);
@@ -318,18 +313,16 @@ int coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64
         coord_answer_put(c, &asker, &(struct coord_reply){.status = why_refused(c)});
         return 0;
     }
-    rc = put->op != PUT_UPDATE ? 0
-         : c->protocol == 0    ? -ERR_UNAVAILABLE
-                               : coord_check_mergeable(c, put->key);
+    rc = put->op == PUT_UPDATE ? coord_check_mergeable(c, put->key) : 0;
     if (rc != 0) {
         coord_answer_put(c, &asker, &(struct coord_reply){.status = rc});
         return 0;
     }
-    if (coord_rmw_applies(c, &place, put)) {
+    if (coord_rmw_applies(&place, put)) {
         rc = coord_rmw_submit(c, &asker, &place, put);
         c->last_coordinator = COORD_UNORDERED;
     } else {
-        rc = coord_route_put(c, &asker, &place, put);
+        rc = route_put(c, &asker, &place, put);
     }
     if (rc != 0)
         coord_count(c, COORD_REFUSED, 1);
@@ -342,7 +335,7 @@ uint32_t coord_next_coordinator(const struct coord *c, const struct msg_PUT *put
 
     if (!coord_place(c, put->key, &place))
         return COORD_ITSELF;
-    if (coord_rmw_applies(c, &place, put))
+    if (coord_rmw_applies(&place, put))
         return COORD_UNORDERED;
     return coordinates_here(c, &place) ? COORD_ITSELF : coord_forward_target(c, &place);
 }
@@ -386,11 +379,7 @@ int coord_get_after(struct coord *c, uint64_t token, const struct msg_GET *get,
     coord_enter(c, now_us, wall_ms);
     if (context.len == 0 || c->refuses_clients || !coord_place(c, get->key, &place))
         return coord_get(c, token, get, now_us, wall_ms);
-    if (c->protocol < PROTOCOL_DATACENTERS)
-        coord_answer_get(
-            c, &asker,
-            &(struct coord_reply){.status = c->protocol == 0 ? -ERR_UNAVAILABLE : -ERR_VERSION});
-    else if (context.len > LIMIT_CONTEXT_TEXT || coordinates_here(c, &place))
+    if (context.len > LIMIT_CONTEXT_TEXT || coordinates_here(c, &place))
         rc = coord_after_begin(c, &asker, &place, get, context, coord_deadline(c, get->timeout_ms));
     else
         rc = coord_forward_get_after(c, &asker, &place, get, context);

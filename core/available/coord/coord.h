@@ -95,7 +95,7 @@ int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64
               uint64_t wall_ms);
 
 /* As coord_get(), but the reply covers a context, which is text as clients have it (coord_after.h). Otherwise it is
- * -ERR_BEHIND, -ERR_BADCTX, or -ERR_VERSION if a member does not speak PROTOCOL_DATACENTERS. */
+ * -ERR_BEHIND or -ERR_BADCTX. */
 int coord_get_after(struct coord *c, uint64_t token, const struct msg_GET *get,
                     struct slice context, uint64_t now_us, uint64_t wall_ms);
 
@@ -133,8 +133,7 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
  * nothing is due. */
 uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms);
 
-/* May the key be updated as a mergeable type? -ERR_DENIED: its rule says no. -ERR_VERSION: a member does not speak
- * PROTOCOL_MERGEABLE. */
+/* May the key be updated as a mergeable type? -ERR_DENIED: its rule says no. */
 int coord_check_mergeable(const struct coord *c, struct slice key);
 
 /* How many replicas a key is to have, by its rule; a ring of fewer nodes has fewer. */

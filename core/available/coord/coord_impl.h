@@ -180,7 +180,6 @@ struct rmw {
     bool heard_primary;
     bool marked; /* as in struct get */
     bool found;  /* some replica has an object */
-    bool exists; /* and a plain read would return a value */
 };
 
 enum after_site_state { AFTER_SITE_UNASKED, AFTER_SITE_ASKED, AFTER_SITE_DONE };
@@ -374,7 +373,6 @@ struct coord {
     struct coord_host host;
     const struct ring_view *view;
     const struct ring_index *index;
-    uint8_t protocol; /* ring_protocol() of the last ring that knew it */
     bool has_remote_sites;
     bool has_degraded;            /* some member has a cause */
     uint8_t degraded;             /* this node's enum degraded_cause */
@@ -542,10 +540,6 @@ void coord_end_get(struct coord *c, struct request *r, const struct coord_reply 
 /* Likewise for a write whose context and old object are held; drops both. */
 void coord_answer_held(struct coord *c, const struct asker *asker, struct coord_reply *reply,
                        struct hold *context, struct hold *old);
-
-/* Coordinate a client's write here or forward it, as for a plain SET. 0 or -ERR_BUSY. */
-int coord_route_put(struct coord *c, const struct asker *asker, const struct place *place,
-                    const struct msg_PUT *put);
 
 /* A GET message of another worker. */
 void coord_serve_get(struct coord *c, const struct asker *asker, const struct msg_GET *get);

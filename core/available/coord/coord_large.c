@@ -104,7 +104,6 @@ void coord_large_configure(struct coord *c)
                                                 .hlc = &c->hlc,
                                                 .last_lsn = &c->last_lsn,
                                                 .worker = c->worker,
-                                                .protocol = c->protocol,
                                                 .requests = c->conf.requests,
                                                 .timeout_ms = c->conf.timeout_ms,
                                                 .leaf_bytes = c->conf.leaf_bytes,

@@ -1,8 +1,6 @@
 /* Where a key lives, which rule holds for it, and how to reach its replicas. It calls no other file of this folder. */
 #include "core/available/coord/coord_impl.h"
 
-#include "core/protocol.h"
-
 static const struct quorum_rule *rule_for(const struct coord *c, struct slice key)
 {
     const struct quorum_rule *best = &c->conf.rules[0];
@@ -23,8 +21,6 @@ uint8_t coord_replicas(const struct coord *c, struct slice key)
 
 int coord_check_mergeable(const struct coord *c, struct slice key)
 {
-    if (c->protocol != 0 && c->protocol < PROTOCOL_MERGEABLE)
-        return -ERR_VERSION;
     return rule_for(c, key)->no_mergeable_types ? -ERR_DENIED : 0;
 }
 

@@ -14,7 +14,6 @@
 #include "core/available/coord/coord_update.h"
 #include "core/available/object/mergeable.h"
 #include "core/available/object/object_backup.h"
-#include "core/protocol.h"
 
 /* A write on its way from the message to the store. */
 struct job {
@@ -60,16 +59,10 @@ static bool expiry_allowed(uint32_t flags, uint64_t now, uint64_t wanted_ms)
     return true;
 }
 
-static bool may_use_format_2(const struct coord *c, const struct msg_PUT *put)
-{
-    return c->protocol >= PROTOCOL_FORMAT_2 || (put->flags & PUT_READ_FIRST) != 0;
-}
-
 /* A delete replies 0 for an expired value but still supersedes it: an unseen change of its expiry could revive it. */
 static bool deletes_expired(const struct coord *c, const struct msg_PUT *put)
 {
-    return put->op == PUT_DELETE && may_use_format_2(c, put) && object_has_value(&c->mine) &&
-           !COORD_BUG(EXPIRED_NOT_DELETED);
+    return put->op == PUT_DELETE && object_has_value(&c->mine) && !COORD_BUG(EXPIRED_NOT_DELETED);
 }
 
 /* Would the write return a collection as a string, or put a plain sibling beside it? */
@@ -120,7 +113,7 @@ static bool plan(struct coord *c, struct job *job)
         job->write.value = slice_of(NULL, 0);
         job->write.expiry_ms = 0;
         job->write.plain_delete = (put->flags & PUT_IF_EXISTS) != 0 && job->write.seen == NULL &&
-                                  may_use_format_2(c, put) && !COORD_BUG(DELETE_HIDES_NOTHING);
+                                  !COORD_BUG(DELETE_HIDES_NOTHING);
     }
     return true;
 }
@@ -253,11 +246,10 @@ static bool has_expiry(const struct coord *c)
     return object_winner(&c->mine, c->wall_ms, &winner, NULL) && winner.expiry_ms != 0;
 }
 
-/* Before format 2, a change of expiry writes the value again as a new version. */
-static bool changes_expiry_in_place(const struct coord *c, const struct job *job)
+static bool changes_expiry_in_place(const struct job *job)
 {
     return job->put->op == PUT_EXPIRE && !job->write.tombstone && job->update == NULL &&
-           !COORD_BUG(EXPIRE_REWRITES) && may_use_format_2(c, job->put);
+           !COORD_BUG(EXPIRE_REWRITES);
 }
 
 /* A SET resets the increments that it sees, so it must take its turn among them at the first primary. */
@@ -340,7 +332,7 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (refuse_removal(c, job, job->write.tombstone))
         return 1;
     job->write.time = hlc_now(&c->hlc, c->wall_ms);
-    if (changes_expiry_in_place(c, job)) {
+    if (changes_expiry_in_place(job)) {
         job->flags |= PUT_APPLIED;
         buf_clear(c->scratch_a);
         return object_set_expiry(&c->mine, put->expiry, job->write.time, c->wall_ms, c->scratch_a);

@@ -121,8 +121,7 @@ int coord_receipt_keep(struct coord *c, uint32_t partition, const struct positio
 
 static bool uses_markers(const struct coord *c, const struct place *place)
 {
-    return place->self >= place->n && c->protocol >= PROTOCOL_FALLBACK_PAGES &&
-           c->host.page_get != NULL;
+    return place->self >= place->n && c->host.page_get != NULL;
 }
 
 int coord_receipt_mark(struct coord *c, const struct place *place)

@@ -6,7 +6,6 @@
 #include "core/available/coord/coord_cold.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/large/large.h"
-#include "core/protocol.h"
 
 static bool depends_on_old(const struct msg_PUT *put)
 {
@@ -15,17 +14,9 @@ static bool depends_on_old(const struct msg_PUT *put)
            (put->op == PUT_DELETE && (put->flags & PUT_HAS_CONTEXT) == 0);
 }
 
-/* Before format 2, a dropped value no longer hides the siblings that it overwrote unseen. A worker that may have missed
- * writes therefore reads before it writes a value with a TTL. */
-static bool may_uncover_old(const struct coord *c, const struct msg_PUT *put)
+bool coord_rmw_applies(const struct place *place, const struct msg_PUT *put)
 {
-    return c->protocol < PROTOCOL_FORMAT_2 && put->expiry != 0 &&
-           (put->flags & PUT_HAS_CONTEXT) == 0 && c->now_us < c->stale_until_us;
-}
-
-bool coord_rmw_applies(const struct coord *c, const struct place *place, const struct msg_PUT *put)
-{
-    if (!depends_on_old(put) && !may_uncover_old(c, put))
+    if (!depends_on_old(put))
         return false;
     /* With a single node, the one worker that owns the key already knows everything. */
     return place->walk->count > 1 || place->other != NULL || place->self != 0 ||
@@ -37,8 +28,6 @@ int coord_rmw_submit(struct coord *c, const struct asker *asker, const struct pl
 {
     struct msg_PUT flagged = *put;
 
-    if (c->protocol < PROTOCOL_READ_FIRST)
-        return coord_rmw_begin(c, asker, place, put);
     flagged.flags |= PUT_READ_FIRST;
     int rc = coord_forward_put(c, asker, place, &flagged, 0);
 
@@ -78,15 +67,12 @@ int coord_rmw_begin(struct coord *c, const struct asker *asker, const struct pla
     struct asker reader = {.id = r->id,
                            .before_write = true,
                            .for_update = put->op == PUT_UPDATE && !(put->flags & PUT_WITH_READS)};
-    bool here = (put->flags & PUT_READ_FIRST) != 0 || (place->mine && place->self < place->n);
     int rc = 0;
 
     if (COORD_BUG(READ_FIRST_SKIPPED))
         coord_rmw_read_done(c, r->id, &(struct coord_reply){0});
-    else if (here)
-        rc = coord_get_here(c, &reader, place, &get, coord_deadline(c, get.timeout_ms));
     else
-        rc = coord_forward_get(c, &reader, place, &get);
+        rc = coord_get_here(c, &reader, place, &get, coord_deadline(c, get.timeout_ms));
     ASSERT(rc == 0 || rc == -ERR_BUSY);
     if (rc != 0)
         coord_release(c, r);
@@ -121,8 +107,8 @@ void coord_rmw_read_done(struct coord *c, uint64_t id, const struct coord_reply 
     rmw->got = reply->got;
     if (reply->status == 0 && reply->object.len > 0 && object_open(&c->found, reply->object) == 0) {
         rmw->found = true;
-        rmw->exists = object_winner(&c->found, c->wall_ms, &winner, NULL);
-        if (rmw->exists || (rmw->kept.flags & PUT_RETURN_OLD) != 0)
+        if (object_winner(&c->found, c->wall_ms, &winner, NULL) ||
+            (rmw->kept.flags & PUT_RETURN_OLD) != 0)
             rmw->kept.known = c->found.causal.time;
     }
     table_schedule(&c->table, r, c->now_us);
@@ -134,10 +120,9 @@ void coord_rmw_read_done(struct coord *c, uint64_t id, const struct coord_reply 
  * writes to reads, and never if the client is to get the old value or an old value would be written again. */
 static bool goes_unread(const struct place *place, const struct rmw *rmw, const struct msg_PUT *put)
 {
-    return !depends_on_old(put) ||
-           (put->op != PUT_EXPIRE && (put->flags & (PUT_RETURN_OLD | PUT_WITH_READS)) == 0 &&
-            place->rule->sloppy && place->rule->w < place->rule->r &&
-            (!rmw->marked || rmw->heard_primary));
+    return put->op != PUT_EXPIRE && (put->flags & (PUT_RETURN_OLD | PUT_WITH_READS)) == 0 &&
+           place->rule->sloppy && place->rule->w < place->rule->r &&
+           (!rmw->marked || rmw->heard_primary);
 }
 
 /* Is the request settled without a write? *reply is then its answer. */
@@ -148,15 +133,9 @@ static bool is_settled(const struct place *place, const struct rmw *rmw, const s
         .status = rmw->status, .need = rmw->need, .got = rmw->got, .flags = PUT_UNHEARD};
     if (rmw->status != 0 && !goes_unread(place, rmw, put))
         return true;
-    if (!rmw->found && !rmw->heard_primary && put->op != PUT_SET && put->op != PUT_UPDATE &&
-        !COORD_BUG(FALLBACKS_REMOVE_UNSEEN)) {
-        *reply = COORD_UNPROVEN;
-        return true;
-    }
-    /* In protocol 2 the write may go to a coordinator that still has a deleted value. */
-    *reply = (struct coord_reply){0};
-    return (put->flags & (PUT_READ_FIRST | PUT_IF_EXISTS)) == PUT_IF_EXISTS && rmw->status == 0 &&
-           !rmw->exists;
+    *reply = COORD_UNPROVEN;
+    return !rmw->found && !rmw->heard_primary && put->op != PUT_SET && put->op != PUT_UPDATE &&
+           !COORD_BUG(FALLBACKS_REMOVE_UNSEEN);
 }
 
 /* This worker is the coordinator. Errors as of coord_put_here(). */
@@ -191,11 +170,6 @@ static int carry_out(struct coord *c, const struct asker *asker, const struct rm
     if (is_settled(&place, rmw, put, &reply)) {
         coord_answer_put(c, asker, &reply);
         return 0;
-    }
-    if ((put->flags & PUT_READ_FIRST) == 0) {
-        if (rmw->status == 0 && !rmw->exists)
-            put->flags &= ~(uint32_t)PUT_KEEP_TTL;
-        return coord_route_put(c, asker, &place, put);
     }
     /* The write would be concurrent with what the read has found. A strict quorum, or a client's read, must see that. */
     if (rmw->merge_error == LARGE_LACKS_PAGES && put->flags & PUT_FULL_ANYHOW) {

@@ -12,17 +12,14 @@
  *                    +-> no read quorum -> error with PUT_UNHEARD; nothing is written
  *
  * A request that writes nothing may have seen another request's write that is still in flight. Unless the read
- * confirmed the own state, the coordinator replicates that state before it replies.
- *
- * Until all members speak PROTOCOL_READ_FIRST, the worker that has the client runs the read and then routes the write
- * like a plain SET. The write carries the time of what was read (`known`), and a coordinator that is behind refuses it. */
+ * confirmed the own state, the coordinator replicates that state before it replies. */
 #ifndef CLOCKWISE_CORE_COORD_RMW_H
 #define CLOCKWISE_CORE_COORD_RMW_H
 
 #include "core/available/coord/coord_impl.h"
 
 /* Does a read precede this write of a client? */
-bool coord_rmw_applies(const struct coord *c, const struct place *place, const struct msg_PUT *put);
+bool coord_rmw_applies(const struct place *place, const struct msg_PUT *put);
 
 /* Take such a write from a client. 0 or -ERR_BUSY, as coord_put(). */
 int coord_rmw_submit(struct coord *c, const struct asker *asker, const struct place *place,

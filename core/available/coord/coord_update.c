@@ -5,7 +5,6 @@
 #include "core/available/coord/coord_rmw.h"
 #include "core/available/large/large_command.h"
 #include "core/available/update/update.h"
-#include "core/protocol.h"
 
 /* The conditions of a plain write have been checked, and *w says what it does. */
 static void apply_plain(const struct msg_PUT *put, const struct object_write *w,
@@ -49,8 +48,7 @@ static int execute(struct coord *c, uint32_t partition, const struct msg_PUT *pu
     }
     if (coord_standing(c, partition, &horizon_ms) != STANDING_WHOLE)
         horizon_ms = 0;
-    if (c->protocol >= PROTOCOL_DROPPED_RUNS)
-        mergeable_drop_own_runs(&key->state);
+    mergeable_drop_own_runs(&key->state);
     int rc = object_mergeable_store(&key->state, horizon_ms, value, w);
 
     if ((rc != -ERR_LIMIT && rc != -ERR_AGAIN) || put->op != PUT_UPDATE)
@@ -98,7 +96,7 @@ static int apply_directly(struct coord *c, const struct place *place, const stru
                                       !w->tombstone && put->op != PUT_SET, &key.state)
                    : object_mergeable_load(&c->mine, c->wall_ms, &key.state);
 
-    if (c->protocol >= PROTOCOL_PAGED_COLLECTIONS && c->host.page_get != NULL)
+    if (c->host.page_get != NULL)
         key.state.store = &store;
     w->time = hlc_later_than(hlc_later_than(w->time, c->mine.causal.time), key.state.expiry_time);
     key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};

@@ -13,7 +13,6 @@
 #include "core/available/pages/page.h"
 #include "core/host.h"
 #include "core/proto/msg.h"
-#include "core/protocol.h"
 #include "core/ring/ring.h"
 #include "core/wait_reason.h"
 
@@ -57,7 +56,6 @@ struct large_env {
     struct hlc *hlc;
     uint64_t *last_lsn; /* loads and stores raise it */
     uint16_t worker;
-    uint8_t protocol;                          /* in force */
     uint32_t requests, timeout_ms, leaf_bytes; /* as in struct coord_conf */
     uint64_t late_after_ms;
 };

@@ -24,8 +24,7 @@
 
 bool large_diff_is_used(const struct large *l, uint16_t member)
 {
-    return l->env.protocol >= PROTOCOL_TREE_DIFFS && member < ring_node_count(l->env.view) &&
-           datacenter_is_remote(l->env.view, member);
+    return member < ring_node_count(l->env.view) && datacenter_is_remote(l->env.view, member);
 }
 
 static bool has_room(const struct large_key *k)
@@ -57,8 +56,7 @@ void large_diff_note_replaced(struct large_key *k, const struct object *old)
 {
     const struct large_env *env = &k->l->env;
 
-    if (env->protocol < PROTOCOL_TREE_DIFFS || env->view->remote_datacenters == 0 ||
-        k->pins != NULL || !has_room(k))
+    if (env->view->remote_datacenters == 0 || k->pins != NULL || !has_room(k))
         return;
     large_pin(k, BASE_ID, old, false); /* without it, the pull fetches pages */
     large_renew(k, BASE_ID, BASE_US);

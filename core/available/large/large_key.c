@@ -27,13 +27,7 @@ struct large *large_init(void *memory, const struct coord_host *host,
 
 void large_set_env(struct large *l, const struct large_env *env)
 {
-    bool changes = l->env.protocol != env->protocol;
-
     l->env = *env;
-    /* A job and the requests that wait for it must agree on when edits are due. */
-    for (struct large_key *k = hashmap_next(&l->keys, NULL); changes && k != NULL;
-         k = hashmap_next(&l->keys, &k->node))
-        k->store = large_store(l, &k->store.owner);
 }
 
 void large_set_time(struct large *l, uint64_t now_us, uint64_t wall_ms)
@@ -90,7 +84,6 @@ struct page_store large_store(struct large *l, const struct position *pos)
                                .arg = l,
                                .cache = &l->cache,
                                .owner = *pos,
-                               .small_pages = l->env.protocol >= PROTOCOL_SMALL_PAGES,
                                .leaf_bytes =
                                    l->env.leaf_bytes != 0 ? l->env.leaf_bytes : PAGE_LEAF_BYTES};
 }

@@ -309,8 +309,7 @@ bool large_should_pull(struct large *l, const struct position *pos, const struct
 
     if (ring_keeps(l->env.index, large_partition(l, pos), l->env.view->self))
         return true;
-    if (l->env.protocol < PROTOCOL_FALLBACK_PAGES || COORD_BUG(FALLBACK_NEVER_PULLS) ||
-        (k != NULL && l->now_us < k->too_large_until_us))
+    if (COORD_BUG(FALLBACK_NEVER_PULLS) || (k != NULL && l->now_us < k->too_large_until_us))
         return false;
     size_t most =
         page_scaled(&store, page_scaled(&store, page_scaled(&store, LIMIT_MERGEABLE_CELLS)));

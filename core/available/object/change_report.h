@@ -7,10 +7,7 @@
 #ifndef CLOCKWISE_CORE_OBJECT_CHANGE_REPORT_H
 #define CLOCKWISE_CORE_OBJECT_CHANGE_REPORT_H
 
-#include "core/protocol.h"
 #include "core/ring/position.h"
-
-#define PROTOCOL_CHANGE_REPORTS 8
 
 /* The `type` of a SCAN for objects. Its `pattern` is the argument. */
 enum backup_request {
@@ -23,7 +20,7 @@ enum backup_request {
     BACKUP_FETCH, /* renews the pin. Page IDs follow, and the first of those pages come as strings, empty if they are lost. */
     BACKUP_UNPIN,
 
-    /* From PROTOCOL_SMALL_PAGES on. The argument is a root. All its pages come, each as an ID and a string, or none does. */
+    /* The argument is a root. All its pages come, each as an ID and a string, or none does. */
     BACKUP_TREE,
 };
 

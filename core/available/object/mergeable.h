@@ -202,8 +202,7 @@ void mergeable_expire(struct mergeable *s, uint64_t now_ms);
 
 void mergeable_set_expiry(struct mergeable *s, uint64_t expiry_ms);
 
-/* Drop the reset runs of the vnode that writes. Call it after the last change, and only if every node speaks
- * PROTOCOL_DROPPED_RUNS: an older join would take such a run back from a concurrent sibling. */
+/* Drop the reset runs of the vnode that writes. Call it after the last change. */
 void mergeable_drop_own_runs(struct mergeable *s);
 
 /* Forget the removals that every replica knows: those up to the tombstone horizon. */

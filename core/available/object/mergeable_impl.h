@@ -153,7 +153,7 @@ bool mergeable_number(enum mergeable_type type, struct slice bytes, real_t *numb
 real_t mergeable_real(const struct mergeable_cell *run, const struct mergeable_total *t,
                       enum real_precision precision);
 
-/* Does the member have another score in the precision that is not in use? */
+/* Does the member have another score in REAL_QUAD, in which a stored score tree may have it? */
 bool mergeable_other_score(struct mergeable *s, const struct mergeable_member *member,
                            struct mergeable_member *other);
 

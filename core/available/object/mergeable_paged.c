@@ -9,22 +9,19 @@
 #define PRUNED_MOST      1024
 #define DECODED_EDITS    1024
 
-/* With small pages. */
 #define PENDING_BYTES 1024
 #define INLINE_BYTES  3072
 
 /* Each write logs the pending edits again, and applying them logs a path of pages for each. */
 bool mergeable_edits_are_due(const struct page_store *store, size_t edit_bytes)
 {
-    return edit_bytes > (size_t)4 * store->leaf_bytes ||
-           (store->small_pages && edit_bytes > PENDING_BYTES);
+    return edit_bytes > (size_t)4 * store->leaf_bytes || edit_bytes > PENDING_BYTES;
 }
 
 /* A write logs an inline state whole. Pages would save nothing for a single member. */
 size_t mergeable_inline_bytes(const struct mergeable *s)
 {
-    return s->store->small_pages && s->cell_count > 1 ? INLINE_BYTES
-                                                      : (size_t)64 * s->store->leaf_bytes;
+    return s->cell_count > 1 ? INLINE_BYTES : (size_t)64 * s->store->leaf_bytes;
 }
 
 void mergeable_begin_paged(struct mergeable *s)

@@ -117,10 +117,6 @@ void mergeable_make_patch(struct mergeable *s);
 /* Its failure if the edits cannot describe the write without the pages. */
 #define MERGEABLE_HAS_NO_PATCH (-ERR_BEHIND)
 
-/* How this process sums concurrent increments of a score. The default is REAL_EXTENDED. Before PROTOCOL_PORTABLE_SCORES, a
- * node finds a member in the score tree only under the sum that its own CPU gives, so its peers must keep that precision. */
-void mergeable_set_score_precision(enum real_precision precision);
-
 /* Reading by rank. Hashes and sets are in the order of the member tree. Failures are in s->error. */
 
 /* The member is valid during the call. Returns false to stop. */

@@ -8,13 +8,6 @@
 #include "base/varint.h"
 #include "core/planted.h"
 
-static enum real_precision score_precision = REAL_EXTENDED;
-
-void mergeable_set_score_precision(enum real_precision precision)
-{
-    score_precision = precision;
-}
-
 double mergeable_score(struct slice bytes)
 {
     uint64_t bits = load_le64(bytes.data);
@@ -199,8 +192,7 @@ static bool compute_value(struct mergeable *s, enum mergeable_type type,
 bool mergeable_value(struct mergeable *s, enum mergeable_type type, struct mergeable_range cells,
                      struct slice *bytes)
 {
-    return compute_value(s, type, cells, type == MERGEABLE_ZSET ? score_precision : REAL_EXTENDED,
-                         bytes);
+    return compute_value(s, type, cells, REAL_EXTENDED, bytes);
 }
 
 bool mergeable_other_score(struct mergeable *s, const struct mergeable_member *member,
@@ -208,7 +200,7 @@ bool mergeable_other_score(struct mergeable *s, const struct mergeable_member *m
 {
     *other = *member;
     return compute_value(s, MERGEABLE_ZSET, mergeable_find(s, MERGEABLE_ZSET, member->name),
-                         score_precision == REAL_QUAD ? REAL_EXTENDED : REAL_QUAD, &other->bytes) &&
+                         REAL_QUAD, &other->bytes) &&
            mergeable_score(other->bytes) != mergeable_score(member->bytes);
 }
 

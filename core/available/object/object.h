@@ -29,16 +29,14 @@
  * tombstone from its expiry on. When its value is dropped it becomes a tombstone that keeps the expiry.
  *
  * Expiry: EXPIRE and PERSIST make no new version. They change the expiry of existing siblings, and of two changes the
- * later one wins. A write that supersedes a sibling therefore supersedes every change of its expiry. Format 2 is
- * written only when all members speak PROTOCOL_FORMAT_2.
+ * later one wins. A write that supersedes a sibling therefore supersedes every change of its expiry.
  *
  * A plain delete (DEL, GETDEL, an expiry in the past) takes the place of what it deletes: its `time` directly follows
  * theirs, so it hides the same older siblings and no newer one. It has both flags and no expiry; the time of the change
  * says when it happened.
  *
  * The value of a mergeable sibling is the state of a counter, hash, set or sorted set (mergeable.h). It is a tombstone
- * if the state is empty or has expired, and keeps its value even then. Format 3 is written only when all members speak
- * PROTOCOL_MERGEABLE.
+ * if the state is empty or has expired, and keeps its value even then.
  *
  * The version digest (object_digest) covers the context, the dots and changed expiries. A dot names its value, so
  * dropping an expired value's bytes changes no digest. */
@@ -229,8 +227,8 @@ int object_merge(const struct object *a, const struct object *b, const struct re
 
 /* Re-encode with the values of siblings that expired at or before now_ms turned into tombstones.
  * Returns 1 and appends if anything changed, 0 if not, or -ERR_LIMIT or -ERR_NOMEM. The digest
- * stays the same. `protocol` is what all members speak: before PROTOCOL_FORMAT_2 the tombstone keeps no expiry. */
-int object_drop_expired(const struct object *o, uint64_t now_ms, uint8_t protocol, struct buf *out);
+ * stays the same. */
+int object_drop_expired(const struct object *o, uint64_t now_ms, struct buf *out);
 
 /* Append o with another encoding of the value of one sibling. The digest stays the same. 0, -ERR_LIMIT or -ERR_NOMEM. */
 int object_replace_value(const struct object *o, struct dot dot, struct slice value,

@@ -5,7 +5,6 @@
 #include "base/check.h"
 #include "base/varint.h"
 #include "core/planted.h"
-#include "core/protocol.h"
 
 /* A copy of an object in which only the siblings' contents change. */
 struct rewrite {
@@ -70,10 +69,9 @@ uint64_t object_next_expiry(const struct object *o)
     return earliest;
 }
 
-int object_drop_expired(const struct object *o, uint64_t now_ms, uint8_t protocol, struct buf *out)
+int object_drop_expired(const struct object *o, uint64_t now_ms, struct buf *out)
 {
     uint64_t next = object_next_expiry(o);
-    bool keeps_expiry = protocol >= PROTOCOL_FORMAT_2 && !COORD_BUG(DROP_FORGETS_EXPIRY);
     struct rewrite r;
     struct sibling s;
 
@@ -86,7 +84,7 @@ int object_drop_expired(const struct object *o, uint64_t now_ms, uint8_t protoco
     for (size_t cursor = 0; object_next(o, &cursor, &s);) {
         if ((s.flags & SIBLING_TOMBSTONE) == 0 && !sibling_is_live(&s, now_ms)) {
             /* A changed expiry is part of the digest. */
-            if (!keeps_expiry && (s.flags & SIBLING_EXPIRY_CHANGED) == 0)
+            if (COORD_BUG(DROP_FORGETS_EXPIRY) && (s.flags & SIBLING_EXPIRY_CHANGED) == 0)
                 s.expiry_ms = 0;
             s.flags |= SIBLING_TOMBSTONE;
             /* A concurrent sibling needs to know what a mergeable state has seen. */

@@ -12,11 +12,10 @@
 #include "base/buf.h"
 #include "core/ring/position.h"
 
-#define PAGE_ID_BYTES 16
-#define PAGE_ENTRIES  256
-#define PAGE_LEVELS   40
-#define PAGE_LEAF_BYTES                                                                            \
-    1024u /* on average, and the unit of many limits. Small pages have half of it. */
+#define PAGE_ID_BYTES   16
+#define PAGE_ENTRIES    256
+#define PAGE_LEVELS     40
+#define PAGE_LEAF_BYTES 1024u /* the unit of many limits; a leaf has half of it on average */
 
 enum page_kind { PAGE_MEMBERS = 0x40, PAGE_SCORES = 0x80 };
 
@@ -59,7 +58,6 @@ struct page_store {
     struct page_cache *cache;
     struct position owner;
     uint32_t leaf_bytes; /* PAGE_LEAF_BYTES, or less in tests */
-    bool small_pages;    /* PROTOCOL_SMALL_PAGES is in force */
 
     /* Long work that reads no page calls it now and then, and ends after an error. May be NULL. */
     int (*pause)(const struct page_store *store);

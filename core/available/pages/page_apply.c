@@ -13,8 +13,7 @@
 #define LARGE_PAGE_BYTES ((size_t)64 << 10)
 
 /* What a child counts toward the size of its branch. Its real size changes with its count. */
-#define CHILD_BYTES       64
-#define SMALL_CHILD_BYTES 40 /* with small pages */
+#define CHILD_BYTES 40
 
 /* A branch with very long keys ends sooner: at every second child, and then at once. */
 #define LONG_KEYS_BYTES ((size_t)32 << 10)
@@ -56,7 +55,7 @@ static struct page_entry last_entry(const struct level *l)
  * a small one. So an edit of an older tree soon meets one of its boundaries, and reuses the pages after that. */
 static size_t average_bytes(const struct page_store *store)
 {
-    return store->small_pages ? min_u64(store->leaf_bytes, PAGE_LEAF_BYTES / 2) : store->leaf_bytes;
+    return min_u64(store->leaf_bytes, PAGE_LEAF_BYTES / 2);
 }
 
 /* Beyond half of the average size, each byte ends the page with the same probability. */
@@ -64,7 +63,7 @@ static bool ends_page(const struct builder *b, unsigned level, struct slice key)
 {
     const struct level *l = &b->levels[level];
     size_t half = average_bytes(b->store) / 2;
-    size_t child = min_u64(b->store->small_pages ? SMALL_CHILD_BYTES : CHILD_BYTES, half / 2);
+    size_t child = min_u64(CHILD_BYTES, half / 2);
     size_t size = level == 0 ? l->size : l->len * child;
     size_t added = level == 0 ? size - l->last_entry : child;
 

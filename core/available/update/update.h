@@ -10,8 +10,7 @@
 #define UPDATE_ACCESS_WORK 4096
 #define UPDATE_SLICE_WORK  ((size_t)128 * UPDATE_ACCESS_WORK) /* between two pauses */
 
-/* A request carries EVAL, EVALSHA or FCALL as a command of three words: this one, then `rules` and `command` of struct update_script.
- * It needs PROTOCOL_RELAXED. */
+/* A request carries EVAL, EVALSHA or FCALL as a command of three words: this one, then `rules` and `command` of struct update_script. */
 #define UPDATE_SCRIPT "lua"
 
 /* One script of an update. Its commands run in the update's transaction, so an execution that is discarded has no effect. */

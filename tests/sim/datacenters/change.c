@@ -4,6 +4,7 @@
 #include "tests/sim/datacenters/datacenters.h"
 
 #include "base/check.h"
+#include "core/protocol.h"
 
 static struct ring_progress progress[DC_NODES];
 static struct ring_view before, after;
@@ -156,7 +157,8 @@ bool change_commit(struct sim *s, unsigned n, enum change_kind kind, unsigned me
                                                     [CHANGE_REMOVE] = RING_REMOVE};
     unsigned first = dc_of(s, n)->first, spare = first + dc_own_ring(s, n)->count;
     bool joins = kind == CHANGE_JOIN || kind == CHANGE_SWAP;
-    struct member known = {.workers = (uint16_t)s->workers, .weight = 100, .protocol = s->protocol};
+    struct member known = {
+        .workers = (uint16_t)s->workers, .weight = 100, .protocol = PROTOCOL_NEWEST};
     struct ring_change list[2];
     uint32_t count = 0, at;
 

@@ -2,7 +2,6 @@
 #include "tests/sim/datacenters/datacenters.h"
 
 #include "base/check.h"
-#include "core/protocol.h"
 #include "core/ring/claim.h"
 #include "tests/sim/mergeable/history.h"
 #include "tests/sim/pages.h"
@@ -16,7 +15,6 @@ static void draw_settings(struct sim *s)
 {
     s->workers = sim_percent(s, 80) ? 1 : 2;
     s->q_bits = DC_Q_BITS;
-    s->protocol = PROTOCOL_NEWEST;
     s->net.latency_us = sim_range(s, 30, 1000);
     s->net.jitter_us = sim_range(s, 10, 1000);
     s->net.wan_jitter_us = sim_range(s, 0, MS(20));

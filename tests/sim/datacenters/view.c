@@ -2,6 +2,7 @@
 #include "tests/sim/datacenters/datacenters.h"
 
 #include "base/check.h"
+#include "core/protocol.h"
 
 static void add_members(const struct sim *s, unsigned self, unsigned dc, const struct dc_ring *ring,
                         struct ring_view *v)
@@ -17,7 +18,7 @@ static void add_members(const struct sim *s, unsigned self, unsigned dc, const s
                             .state = ring->left[i] ? MEMBER_LEFT
                                      : faulty      ? MEMBER_FAULTY
                                                    : MEMBER_ALIVE,
-                            .protocol = s->protocol,
+                            .protocol = PROTOCOL_NEWEST,
                             .going = ring->going[i],
                             .written_off = ring->written_off[i],
                             .unfinished = ring->left[i] && !(s->removed >> n & 1),

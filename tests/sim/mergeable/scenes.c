@@ -5,7 +5,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/available/large/large.h"
-#include "core/protocol.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 #include "tests/sim/repair.h"
@@ -766,7 +765,6 @@ static void set_up(struct sim *s, const struct scene *scene)
     s->net.jitter_us = sim_range(s, 10, 2000);
     s->sync_us = sim_range(s, 200, 5000);
     s->block = 32;
-    s->protocol = PROTOCOL_NEWEST;
     s->mergeable = s->repair = true;
     /* No gossip reports the crashes of a scene, and exchanges with those nodes could take all slots for good. */
     s->repair_skips_down = true;

@@ -8,7 +8,6 @@
 #include "core/available/object/mergeable_resolve.h"
 #include "core/available/object/object_mergeable.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/protocol.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
 
@@ -64,8 +63,7 @@ static struct model_command draw_command(struct sim *s, const struct wire_mix *m
         c.op = pick < 60 || c.type == MERGEABLE_SET ? MODEL_ASSIGN : MODEL_INCREMENT;
     if (c.type != MERGEABLE_STRING)
         c.member = (unsigned)rand_below(sim_rand(s), sim_percent(s, 30) ? 3 : mix->members);
-    if (c.op == MODEL_ASSIGN && c.type == MERGEABLE_ZSET &&
-        s->protocol >= PROTOCOL_PAGED_COLLECTIONS)
+    if (c.op == MODEL_ASSIGN && c.type == MERGEABLE_ZSET)
         c.rule = (enum mergeable_score_rule)sim_range(s, MERGEABLE_REPLACES, MERGEABLE_LOWERS);
     c.value = (int64_t)sim_range(s, 0, 100000) - 30000;
     if (c.op == MODEL_ASSIGN && c.type != MERGEABLE_ZSET && sim_percent(s, 5))

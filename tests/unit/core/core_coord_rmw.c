@@ -1,4 +1,4 @@
-/* core/coord_rmw: writes that depend on the old value read first, in protocol 2 as in protocol 3. */
+/* core/coord_rmw: writes that depend on the old value read first. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -6,7 +6,6 @@
 #include <cmocka.h>
 
 #define KIT_HOLD_BYTES 0 /* as in a worker */
-#include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
 
 #define NEVER_MS 1900000000000u
@@ -22,13 +21,10 @@ static struct ring_view views[KIT_MEMBERS];
 static struct object object;
 static uint64_t token;
 
-static struct kit *cluster(uint16_t members, struct quorum_rule rule, uint8_t protocol)
+static struct kit *cluster(uint16_t members, struct quorum_rule rule)
 {
     struct kit *k = kit_new(members, 2, rule, views, 64);
 
-    for (uint16_t m = 0; m < members; m++)
-        k->view.members[m].protocol = protocol;
-    kit_views(k, views);
     token = 0;
     return k;
 }
@@ -92,9 +88,9 @@ static void a_deleted_value_is_not_returned_by_a_replica_that_missed_the_delete(
     struct sibling s;
 
     (void)state;
-    for (int run = 0; run < 2 * 2 * 5; run++) {
+    for (int run = 0; run < 2 * 5; run++) {
         struct msg_PUT ask = asks[run % 5];
-        struct kit *k = cluster(3, rules[run / 5 % 2], 2 + run / 10);
+        struct kit *k = cluster(3, rules[run / 5]);
 
         miss(k, del);
         const struct kit_reply *reply = put(k, replica(k, 0), ask);
@@ -109,7 +105,7 @@ static void a_deleted_value_is_not_returned_by_a_replica_that_missed_the_delete(
 
 static void of_concurrent_getdels_through_all_workers_one_wins(void **state)
 {
-    struct kit *k = cluster(5, majority, PROTOCOL_READ_FIRST);
+    struct kit *k = cluster(5, majority);
     struct sibling s;
     int winners = 0;
 
@@ -129,9 +125,9 @@ static void without_a_read_quorum_nothing_is_written(void **state)
     const struct msg_PUT asks[] = {getdel, getset, keepttl, expire, del};
 
     (void)state;
-    for (int run = 0; run < 2 * 2 * 5; run++) {
-        struct quorum_rule rule = {.n = 3, .r = 2, .w = 1 + run / 5 % 2, .sloppy = true};
-        struct kit *k = cluster(3, rule, 2 + run / 10);
+    for (int run = 0; run < 2 * 5; run++) {
+        struct quorum_rule rule = {.n = 3, .r = 2, .w = 1 + run / 5, .sloppy = true};
+        struct kit *k = cluster(3, rule);
         struct msg_PUT ask = asks[run % 5];
         /* With W < R, writes that neither return nor keep the old value go on. */
         bool goes_on = rule.w == 1 && ask.op != PUT_EXPIRE && (ask.flags & PUT_RETURN_OLD) == 0;
@@ -149,67 +145,27 @@ static void without_a_read_quorum_nothing_is_written(void **state)
     }
 }
 
-static void protocol_2_gets_neither_the_new_flag_nor_the_new_format(void **state)
+static void an_expiry_is_forwarded_unread_and_written_in_format_2(void **state)
 {
+    struct kit *k = cluster(5, majority);
     struct sibling s;
 
     (void)state;
-    for (uint8_t protocol = 2; protocol <= 3; protocol++) {
-        struct kit *k = cluster(5, majority, 3);
+    set(k, replica(k, 0), slice_str("v"), 0);
+    const struct kit_reply *reply = start(k, replica(k, 3), expire);
 
-        k->view.members[kit_walk(k, 0, 4)].protocol = protocol;
-        kit_views(k, views);
-        set(k, replica(k, 0), slice_str("v"), 0);
-        const struct kit_reply *reply = start(k, replica(k, 3), expire);
-
-        assert_int_equal(k->messages[0].m.kind, protocol == 2 ? MSG_GET : MSG_PUT);
-        kit_settle(k);
-        assert_int_equal(reply->flags, PUT_EXISTED | PUT_APPLIED);
-        assert_true(get(k, replica(k, 1), &s));
-        assert_int_equal(s.expiry_ms, NEVER_MS);
-        assert_int_equal(object.encoded.data[0], protocol - 1);
-        kit_free(k);
-    }
-}
-
-static void a_member_of_unknown_version_turns_no_feature_off(void **state)
-{
-    (void)state;
-    for (uint8_t before = 0; before <= 3; before += 3) {
-        struct kit *k = cluster(5, majority, before);
-
-        k->view.members[kit_walk(k, 0, 4)].protocol = 0;
-        kit_views(k, views);
-        assert_int_equal(coord_check_mergeable(replica(k, 0)->coord, slice_str(k->keys[0])), 0);
-        if (before == 0) {
-            assert_int_equal(put(k, replica(k, 0), (struct msg_PUT){.op = PUT_UPDATE})->status,
-                             -ERR_UNAVAILABLE);
-        } else {
-            start(k, replica(k, 3), expire);
-            assert_int_equal(k->messages[0].m.kind, MSG_PUT);
-            kit_settle(k);
-        }
-        kit_free(k);
-    }
-}
-
-static void in_protocol_2_a_stale_worker_reads_before_it_sets_a_ttl(void **state)
-{
-    struct kit *k = cluster(3, majority, 2);
-    struct sibling s;
-
-    (void)state;
-    miss(k, (struct msg_PUT){.value = slice_str("missed")});
-    coord_set_stale_until(replica(k, 0)->coord, UINT64_MAX);
-    set(k, replica(k, 0), slice_str("new"), NEVER_MS);
+    assert_int_equal(k->messages[0].m.kind, MSG_PUT);
+    kit_settle(k);
+    assert_int_equal(reply->flags, PUT_EXISTED | PUT_APPLIED);
     assert_true(get(k, replica(k, 1), &s));
-    assert_int_equal(object.sibling_count, 1);
+    assert_int_equal(s.expiry_ms, NEVER_MS);
+    assert_int_equal(object.encoded.data[0], 2);
     kit_free(k);
 }
 
 static void getset_exchanges_the_largest_values(void **state)
 {
-    struct kit *k = cluster(3, majority, PROTOCOL_READ_FIRST);
+    struct kit *k = cluster(3, majority);
     struct msg_PUT exchange = getset;
     char *value = calloc(1, LIMIT_VALUE);
     struct sibling s;
@@ -225,7 +181,7 @@ static void getset_exchanges_the_largest_values(void **state)
 
 static void an_expiry_that_no_replica_has_room_for_is_refused_as_diskfull(void **state)
 {
-    struct kit *k = cluster(3, majority, PROTOCOL_READ_FIRST);
+    struct kit *k = cluster(3, majority);
 
     (void)state;
     replica(k, 2)->store_error = -ERR_DISKFULL;
@@ -239,7 +195,7 @@ static void an_expiry_that_no_replica_has_room_for_is_refused_as_diskfull(void *
 
 static void a_coordinator_without_dots_waits_for_them(void **state)
 {
-    struct kit *k = cluster(3, majority, PROTOCOL_READ_FIRST);
+    struct kit *k = cluster(3, majority);
 
     (void)state;
     set(k, replica(k, 0), slice_str("v"), 0);
@@ -262,9 +218,7 @@ int main(void)
         cmocka_unit_test(a_deleted_value_is_not_returned_by_a_replica_that_missed_the_delete),
         cmocka_unit_test(of_concurrent_getdels_through_all_workers_one_wins),
         cmocka_unit_test(without_a_read_quorum_nothing_is_written),
-        cmocka_unit_test(protocol_2_gets_neither_the_new_flag_nor_the_new_format),
-        cmocka_unit_test(a_member_of_unknown_version_turns_no_feature_off),
-        cmocka_unit_test(in_protocol_2_a_stale_worker_reads_before_it_sets_a_ttl),
+        cmocka_unit_test(an_expiry_is_forwarded_unread_and_written_in_format_2),
         cmocka_unit_test(getset_exchanges_the_largest_values),
         cmocka_unit_test(an_expiry_that_no_replica_has_room_for_is_refused_as_diskfull),
         cmocka_unit_test(a_coordinator_without_dots_waits_for_them),

@@ -8,7 +8,6 @@
 #include "core/available/coord/coord_impl.h"
 #include "core/available/large/large.h"
 #include "core/available/object/object_patch.h"
-#include "core/protocol.h"
 #include "tests/unit/kit/coord_kit.h"
 
 static const struct quorum_rule rule = {.n = 3, .r = 2, .w = 1, .blocking_repair = true};
@@ -88,7 +87,6 @@ static void a_fallback_with_a_marker_answers_after_its_sync(void **state)
     kit_settle(k);
     kit_store(fallback, 0, &marker_pos, receipt_encode(marker_key, &refused, room), false, lsn);
     kit_store(fallback, 0, &pos, writer->records[0].bytes, false, lsn);
-    fallback->coord->protocol = PROTOCOL_FALLBACK_PAGES;
     fallback->coord->host.page_get = find_no_page;
     coord_receive(fallback->coord, writer->member, 0, &read, k->now_us, k->wall_ms);
     assert_int_equal(k->message_count, 0);

@@ -13,7 +13,6 @@
 #include "core/available/object/object_mergeable.h"
 #include "core/available/update/update.h"
 #include "core/linearizable/data/data_request.h"
-#include "core/protocol.h"
 #include "tests/unit/kit/object_kit.h"
 
 #include <stdio.h>
@@ -24,7 +23,7 @@ enum { REPLICAS = 4, OPS = 64, NAMES = 3, HISTORIES = 300, WORDS = 8 };
 static struct replica replicas[REPLICAS];
 static struct replica *const a = &replicas[0], *const b = &replicas[1], *const c = &replicas[2];
 static uint64_t now_ms, horizon_ms, dots;
-static bool upgraded; /* every node speaks PROTOCOL_DROPPED_RUNS */
+static bool upgraded; /* otherwise a write keeps its reset runs, as stored states may */
 static char answer[4096];
 
 static int setup(void **state)
@@ -434,7 +433,7 @@ static void an_extended_key_outlives_a_concurrent_write_that_has_expired(void **
     EXPECT(b, "PERSIST k", ":1|");
     now_ms += 200;
     EXPECT(b, "SADD k 3", ":1|");
-    assert_int_equal(object_drop_expired(&a->o, now_ms, PROTOCOL_NEWEST, &dropped), 1);
+    assert_int_equal(object_drop_expired(&a->o, now_ms, &dropped), 1);
     replica_adopt(a, &dropped);
     assert_true(horizon_purges(&a->o, 0, now_ms));
     meet(a, b);

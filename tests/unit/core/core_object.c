@@ -4,7 +4,6 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "core/protocol.h"
 #include "tests/unit/kit/causal_kit.h"
 
 #include <setjmp.h>
@@ -621,19 +620,19 @@ static void expired_values_are_dropped_without_a_trace_in_the_digest(void **stat
 
     assert_int_equal(replica_write(&r, w, NULL), 0);
     assert_int_equal(object_next_expiry(&r.o), 0);
-    assert_int_equal(object_drop_expired(&r.o, UINT64_MAX, PROTOCOL_NEWEST, &out), 0);
+    assert_int_equal(object_drop_expired(&r.o, UINT64_MAX, &out), 0);
     w = (struct object_write){.seen = &nothing, .expiry_ms = 500, .value = slice_str("late")};
     assert_int_equal(replica_write(&r, w, NULL), 0);
     w = (struct object_write){.seen = &nothing, .expiry_ms = 100, .value = slice_str("soon")};
     assert_int_equal(replica_write(&r, w, NULL), 0);
     assert_int_equal(replica_merge(&lazy, &r.o), 0);
     assert_int_equal(object_next_expiry(&r.o), 100);
-    assert_int_equal(object_drop_expired(&r.o, 99, PROTOCOL_NEWEST, &out), 0);
+    assert_int_equal(object_drop_expired(&r.o, 99, &out), 0);
     assert_int_equal(buf_len(&out), 0);
 
     uint64_t digest = object_digest(&r.o);
 
-    assert_int_equal(object_drop_expired(&r.o, 100, PROTOCOL_NEWEST, &out), 1);
+    assert_int_equal(object_drop_expired(&r.o, 100, &out), 1);
     replica_adopt(&r, &out);
     assert_int_equal(object_digest(&r.o), digest);
     assert_int_equal(object_next_expiry(&r.o), 500);

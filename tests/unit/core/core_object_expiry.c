@@ -7,7 +7,6 @@
 
 #include "core/available/object/horizon.h"
 #include "core/available/object/object_pack.h"
-#include "core/protocol.h"
 #include "tests/unit/kit/object_kit.h"
 
 #define STAMP(ms) ((uint64_t)(ms) << 16)
@@ -41,12 +40,12 @@ static void expire(struct replica *r, uint64_t expiry_ms, uint64_t now_ms)
     replica_adopt(r, &out);
 }
 
-static void drop(struct replica *r, uint64_t now_ms, uint8_t protocol)
+static void drop(struct replica *r, uint64_t now_ms)
 {
     uint64_t digest = object_digest(&r->o);
     struct buf out = {0};
 
-    assert_int_equal(object_drop_expired(&r->o, now_ms, protocol, &out), 1);
+    assert_int_equal(object_drop_expired(&r->o, now_ms, &out), 1);
     replica_adopt(r, &out);
     assert_int_equal(object_digest(&r->o), digest);
 }
@@ -84,7 +83,7 @@ static void changes_with_one_stamp_converge(void **state)
     (void)state;
     expire(&a, 900, 20);
     expire(&b, 500, 20);
-    drop(&b, 500, PROTOCOL_FORMAT_2);
+    drop(&b, 500);
     assert_int_not_equal(object_digest(&a.o), object_digest(&b.o));
     meet();
     assert_true(replica_has(&b, "v"));
@@ -123,7 +122,7 @@ static void a_change_keeps_all_siblings(void **state)
 static void an_expired_value_is_purged_only_behind_its_expiry(void **state)
 {
     (void)state;
-    drop(&a, 100, PROTOCOL_FORMAT_2);
+    drop(&a, 100);
     assert_false(horizon_purges(&a.o, 0, 99));
     assert_true(horizon_purges(&a.o, 0, 100));
     expire(&b, 0, 90);
@@ -131,16 +130,18 @@ static void an_expired_value_is_purged_only_behind_its_expiry(void **state)
     assert_true(replica_has(&a, "v"));
 }
 
-static void protocol_2_leaves_the_tombstone_that_older_builds_leave(void **state)
+static void a_stored_tombstone_without_its_expiry_meets_one_with_it(void **state)
 {
+    struct buf out = {0};
     struct sibling s;
     size_t cursor = 0;
 
     (void)state;
-    drop(&a, 100, PROTOCOL_FORMAT_2 - 1);
+    assert_int_equal(kit_drop_expired_in_format_1(&a.o, 100, &out), 1);
+    replica_adopt(&a, &out);
     assert_true(object_next(&a.o, &cursor, &s));
     assert_true(s.flags == SIBLING_TOMBSTONE && s.expiry_ms == 0);
-    drop(&b, 100, PROTOCOL_FORMAT_2);
+    drop(&b, 100);
     meet();
 }
 
@@ -165,7 +166,7 @@ int main(void)
         T(a_write_supersedes_the_change_and_returns_to_format_1),
         T(a_change_keeps_all_siblings),
         T(an_expired_value_is_purged_only_behind_its_expiry),
-        T(protocol_2_leaves_the_tombstone_that_older_builds_leave),
+        T(a_stored_tombstone_without_its_expiry_meets_one_with_it),
         T(a_change_does_not_revive_what_was_deleted_and_purged),
     };
 

@@ -244,7 +244,8 @@ static void step(struct history *h)
             assert_int_equal(
                 object_set_expiry(&h->r[at].o, pick(h, 6), 1 + pick(h, 4), pick(h, 6), &out), 0);
             replica_adopt(&h->r[at], &out);
-        } else if (object_drop_expired(&h->r[at].o, pick(h, 6), 2 + pick(h, 2), &out) == 1) {
+        } else if ((pick(h, 2) ? object_drop_expired : kit_drop_expired_in_format_1)(
+                       &h->r[at].o, pick(h, 6), &out) == 1) {
             replica_adopt(&h->r[at], &out);
         }
         break;

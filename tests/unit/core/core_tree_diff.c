@@ -6,6 +6,7 @@
 #include <cmocka.h>
 
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/rand.h"
 #include "core/available/pages/tree_diff.h"
 
@@ -136,17 +137,53 @@ static void malformed_edits_change_nothing(void **state)
     }
 }
 
+static struct page_id put_old_page(struct buf *page, struct slice last_key)
+{
+    struct page_id id = page_id_of(buf_slice(page), last_key);
+
+    assert_int_equal(put(&store, &id, buf_slice(page)), 0);
+    buf_free(page);
+    return id;
+}
+
+/* The tree of these additions in leaves of about 1 KiB, as release 0.4.0 stored it. */
+static struct page_id old_tree(struct slice edits)
+{
+    const uint8_t leaf_tag = PAGE_MEMBERS, root_tag = PAGE_MEMBERS | 1;
+    const size_t half = PAGE_LEAF_BYTES / 2;
+    struct buf leaf = {0}, root = {0};
+    struct page_entry entry = {0};
+
+    assert_int_equal(buf_append(&root, &root_tag, 1), 0);
+    for (uint64_t count = 1; edits.len > 0; count++) {
+        slice_skip(&edits, 1);
+        assert_true(page_entry_take(&edits, &entry));
+        assert_int_equal(buf_append(&leaf, &leaf_tag, count == 1), 0);
+        assert_int_equal(page_entry_append(&leaf, &entry), 0);
+        if (edits.len > 0 &&
+            (buf_len(&leaf) < half ||
+             hash64_seed(entry.key.data, entry.key.len, 0) % half >= page_entry_size(&entry)))
+            continue;
+        struct page_id id = put_old_page(&leaf, entry.key);
+        struct page_entry child = {entry.key, slice_of(id.b, sizeof id.b), count, 0};
+
+        assert_int_equal(page_entry_append(&root, &child), 0);
+        count = 0;
+    }
+    return put_old_page(&root, entry.key);
+}
+
 static void an_older_tree_gets_small_pages_with_its_edits(void **state)
 {
-    struct page_id old = {{0}}, new = {{0}};
-    struct rand same_values = dice;
+    struct buf edits = {0};
 
     (void)state;
     store.leaf_bytes = PAGE_LEAF_BYTES;
-    change(&old, 1, 0);
-    store.small_pages = true;
-    dice = same_values;
-    change(&new, 1, 0);
+    for (unsigned key = 0; key < KEYS; key++)
+        add_edit(&edits, 0, key);
+    struct page_id old = old_tree(buf_slice(&edits)), new = {{0}};
+
+    assert_int_equal(apply(&new, &edits), 0);
     copy(&old, &new, (struct tree_diff_budget){SIZE_MAX, SIZE_MAX});
     assert_false(page_id_equal(&old, &new));
     for (unsigned round = 0; round < 100; round++) {

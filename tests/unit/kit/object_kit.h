@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/rand.h"
 #include "core/available/object/object.h"
+#include "core/available/object/object_codec.h"
 
 struct replica {
     uint64_t vnode, n; /* n: the last dot issued */
@@ -80,6 +81,34 @@ static inline bool replica_has(const struct replica *r, const char *value)
 static inline bool replica_equal(const struct replica *a, const struct replica *b)
 {
     return slice_equal(a->o.encoded, b->o.encoded);
+}
+
+/* As object_drop_expired(), but the tombstone keeps no unchanged expiry. Stored objects can have such tombstones. */
+static inline int kit_drop_expired_in_format_1(const struct object *o, uint64_t now_ms,
+                                               struct buf *out)
+{
+    uint64_t next_ms = object_next_expiry(o);
+    struct sibling s;
+    uint8_t *base;
+
+    if (next_ms == 0 || next_ms > now_ms)
+        return 0;
+    ASSERT(object_reserve(out, o->encoded.len, &base) == 0);
+    memcpy(base, o->encoded.data, o->siblings_at);
+    uint8_t *end = base + o->siblings_at;
+
+    for (size_t cursor = 0; object_next(o, &cursor, &s);) {
+        if (!(s.flags & SIBLING_TOMBSTONE) && !sibling_is_live(&s, now_ms)) {
+            s.expiry_ms = s.flags & SIBLING_EXPIRY_CHANGED ? s.expiry_ms : 0;
+            s.flags |= SIBLING_TOMBSTONE;
+            s.value = slice_of(NULL, 0);
+        }
+        end = object_encode_sibling(end, &s);
+    }
+    object_encode_format(base, base + o->siblings_at, end);
+    object_encode_finish(base, end);
+    buf_filled(out, (size_t)(end - base));
+    return 1;
 }
 
 #endif

@@ -788,10 +788,9 @@ bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_sc
         return false;
     parts->hooks = *hooks;
     parts->hooks_arg = arg;
-    parts->has_reports = hooks->begin != NULL && job->protocol >= PROTOCOL_CHANGE_REPORTS;
-    bool ok = job->protocol >= PROTOCOL_CHANGE_REPORTS && !job->allow_partial
-                  ? scan_between_restores(parts, each, arg)
-                  : scan_parts(parts, each, arg);
+    parts->has_reports = hooks->begin != NULL;
+    bool ok = !job->allow_partial ? scan_between_restores(parts, each, arg)
+                                  : scan_parts(parts, each, arg);
 
     free_parts(parts);
     return ok;
