@@ -15,6 +15,13 @@
 #include "core/available/object/mergeable.h"
 #include "core/available/object/object_backup.h"
 
+/* What make() has decided, unless it has returned an error or a wait_reason. */
+enum outcome {
+    OUTCOME_STORE,    /* scratch_a has the object to store and replicate */
+    OUTCOME_ANSWERED, /* nothing is written, and the client has its answer */
+    OUTCOME_FORWARDED /* another worker coordinates the write */
+};
+
 /* A write on its way from the message to the store. */
 struct job {
     const struct asker *asker;
@@ -23,8 +30,9 @@ struct job {
     struct object_write write;
     struct acks *acks; /* where the own copy waits for the disk */
     uint32_t flags;    /* enum put_result_flags */
-    bool duplicate;    /* of a request that was carried out before */
-    struct slice old;  /* the encoded object before, in the host's memory until the store */
+    enum outcome outcome;
+    bool duplicate;   /* of a request that was carried out before */
+    struct slice old; /* the encoded object before, in the host's memory until the store */
     struct slice context;
     uint64_t confirmed;          /* see coord_put_after_read() */
     struct coord_update *update; /* NULL unless the write changes a mergeable state */
@@ -179,7 +187,8 @@ static int apply_update(struct coord *c, struct job *job, int tries)
     return rc;
 }
 
-/* Apply the write to c->mine: the result goes to scratch_a, the writer's context to c->reply. */
+/* Apply the write to c->mine: the result goes to scratch_a, the writer's context to c->reply.
+ * Returns 0, COORD_UNCHANGED, a wait_reason or an error. */
 static int apply(struct coord *c, struct job *job)
 {
     const struct place *p = job->place;
@@ -199,11 +208,12 @@ static int apply(struct coord *c, struct job *job)
         buf_clear(c->scratch_a);
         job->write.heir = coord_receipt_heir(c);
         rc = object_put(old, &job->write, c->scratch_a, &c->reply);
+        job->duplicate = rc == 1;
         /* The dot under which it was carried out, not a new one. */
-        if (rc == 1 && !object_carried_out(old, job->write.request_id, &job->write.dot))
+        if (job->duplicate && !object_carried_out(old, job->write.request_id, &job->write.dot))
             job->write.dot = job->write.earlier;
         if (rc != -ERR_STALE || tries == 1)
-            return rc;
+            return job->duplicate ? 0 : rc;
         /* The object knows dots that this vnode does not remember to have issued. It may have issued
          * the highest of them again just now, so it is shown one that it cannot have. */
         struct dot seen = {job->write.dot.vnode, UINT64_MAX - 1};
@@ -220,7 +230,8 @@ static int make_nothing(struct coord *c, struct job *job)
     if ((job->put->flags & PUT_READ_FIRST) == 0 || job->old.len == 0 ||
         object_digest(&c->mine) == job->confirmed || COORD_BUG(NO_WRITE_BACK)) {
         answer(c, job, 0);
-        return 1;
+        job->outcome = OUTCOME_ANSWERED;
+        return 0;
     }
     job->write = (struct object_write){.tombstone = true}; /* it takes no more room than before */
     buf_clear(c->scratch_a);
@@ -228,13 +239,14 @@ static int make_nothing(struct coord *c, struct job *job)
 }
 
 /* Fail a write that removes something if no primary has said what there is to remove. */
-static bool refuse_removal(struct coord *c, const struct job *job, bool removes)
+static bool refuse_removal(struct coord *c, struct job *job, bool removes)
 {
     if (job->heard_primary || !removes || COORD_BUG(FALLBACKS_REMOVE_UNSEEN))
         return false;
     struct coord_reply refusal = coord_update_refusal(job->put);
 
     coord_answer_put(c, job->asker, &refusal);
+    job->outcome = OUTCOME_ANSWERED;
     return true;
 }
 
@@ -260,14 +272,13 @@ static bool is_redirected(const struct coord *c, const struct job *job)
            coord_update_applies(&c->mine, job->put) && !COORD_BUG(SET_STAYS_HERE);
 }
 
-static int redirect(struct coord *c, const struct job *job)
+static int redirect(struct coord *c, struct job *job)
 {
     struct msg_PUT put = *job->put;
 
     put.flags |= PUT_REDIRECTED;
-    int rc = coord_forward_put(c, job->asker, job->place, &put, 0);
-
-    return rc == 0 ? 1 : rc;
+    job->outcome = OUTCOME_FORWARDED;
+    return coord_forward_put(c, job->asker, job->place, &put, 0);
 }
 
 /* The value is the number of a part(1), and siblings of a backup. */
@@ -289,7 +300,7 @@ static int make_restored(struct coord *c, struct job *job)
     return rc;
 }
 
-/* From the message to the encoded object. 0, 1 (nothing to do, already answered) or an error. */
+/* From the message to the encoded object. Returns 0 with job->outcome, a wait_reason or an error. */
 static int make(struct coord *c, struct job *job, struct coord_update *update)
 {
     const struct msg_PUT *put = job->put;
@@ -327,10 +338,10 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
         job->write.seen = &c->seen;
     }
     if (!plan(c, job))
-        return refuse_removal(c, job, put->op != PUT_SET && !has_expiry(c)) ? 1
+        return refuse_removal(c, job, put->op != PUT_SET && !has_expiry(c)) ? 0
                                                                             : make_nothing(c, job);
     if (refuse_removal(c, job, job->write.tombstone))
-        return 1;
+        return 0;
     job->write.time = hlc_now(&c->hlc, c->wall_ms);
     if (changes_expiry_in_place(job)) {
         job->flags |= PUT_APPLIED;
@@ -344,13 +355,12 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     rc = apply(c, job);
     if (job->update != NULL && (rc == 0 || rc == COORD_UNCHANGED) &&
         refuse_removal(c, job, job->update->needs_primary))
-        return 1;
+        return 0;
     if (rc == COORD_UNCHANGED)
         return make_nothing(c, job);
     if (rc < 0)
         return rc;
     job->flags |= PUT_APPLIED;
-    job->duplicate = rc == 1;
     if ((put->flags & PUT_WANT_CONTEXT) == 0)
         return 0;
     const struct causal *context = &c->reply;
@@ -585,6 +595,8 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
     if (rc != 0)
         return rc;
     rc = make(c, job, update);
+    if (rc == 0 && job->outcome != OUTCOME_STORE)
+        return 0;
     if (rc == 0 && !has_room(c, job, alone))
         rc = hold_blocks(job->old.len > job->context.len ? job->old.len : job->context.len) >
                      c->holds.count / 2
@@ -594,8 +606,6 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
         rc = large_admit(c->large, &place->pos, &c->mine, buf_slice(c->scratch_a));
     if (rc == -ERR_BUSY)
         return rc;
-    if (rc == 1)
-        return 0;
     if (rc == 0) {
         /* The store takes the old object out of the host's hands. */
         ack.context = hold_keep(&c->holds, job->context);
