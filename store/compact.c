@@ -2,7 +2,6 @@
 #include "store/compact.h"
 
 #include "base/err.h"
-#include "core/protocol.h"
 #include "store/engine.h"
 #include "store/room.h"
 
@@ -40,10 +39,8 @@ static uint64_t due_us(const struct store *s, struct vnode *v)
     }
     if (awaits_flush(s, v))
         return COMPACTION_NEVER;
-    const struct compaction_format format = {
-        runs_choose_encoding(&v->runs, s->protocol >= PROTOCOL_PACKED_VALUES,
-                             !s->conf.no_compression),
-        s->flush_conf.btree_bytes};
+    const struct compaction_format format = {runs_choose_encoding(!s->conf.no_compression),
+                                             s->flush_conf.btree_bytes};
 
     compaction_set_format(&v->compaction, format, &v->runs);
     return compaction_due(&v->compaction, &s->compact.conf, s->now_us, v->file_bytes,

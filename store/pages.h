@@ -1,5 +1,5 @@
 /* The collection pages of a vnode: opaque values, each under the position of the key that owns it and a page ID. Threads are as
- * in store.h. Write none before all members speak PROTOCOL_PACKED_VALUES.
+ * in store.h.
  *
  * Pages are journalled in order with objects and hints, so they are durable with any later LSN. Put new pages before the object that
  * refers to them, and remove old ones after it. Then the object that survives a crash has all its pages.

@@ -366,7 +366,6 @@ int store_vnode_open(struct store *s, uint32_t partition, bool create, uint64_t 
 void store_set_protocol(struct store *s, uint8_t protocol)
 {
     s->protocol = protocol;
-    journal_allow_commit_log(s->journal, protocol >= PROTOCOL_COMMIT_LOG);
     if (protocol >= PROTOCOL_MISSING_FILES)
         journal_allow_manifest(s->journal);
 }

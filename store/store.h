@@ -280,8 +280,8 @@ int store_make_vnodes(struct store *s, const uint32_t *partitions, uint32_t coun
  * there is nothing that they could lack. Otherwise they are STANDING_MISSING. */
 void store_set_founding(struct store *s, bool founding);
 
-/* The protocol version that all members speak. It decides what an expired value leaves behind (core/available/object/object.h),
- * and whether a file may get its first sorted run. */
+/* The protocol version that all members speak. It decides whether the journal keeps a manifest, and whether a vnode
+ * stores its count of hidden rows. */
 void store_set_protocol(struct store *s, uint8_t protocol);
 
 /* While this is set, expired values stay on disk. Dropping one by a wrong clock cannot be undone, and repair would not

@@ -2,7 +2,6 @@
 #include "store/summary.h"
 
 #include "base/err.h"
-#include "core/protocol.h"
 
 _Static_assert((int)SUMMARY_ROW_ABOVE <= (int)RUN_VALUE_MAX,
                "each large value of a run may have a summary");
@@ -84,8 +83,7 @@ bool summary_skip_tombstones(const struct vnode *v, struct position *pos)
 
 void summary_request_backfill(struct store *s, struct vnode *v)
 {
-    if (s->protocol >= PROTOCOL_SUMMARIES)
-        s->wants_backfill = v->wants_backfill = true;
+    s->wants_backfill = v->wants_backfill = true;
 }
 
 void summary_turn(struct store *s)

@@ -8,7 +8,6 @@
  * write is seeded with the id plus its position, so what an earlier lap has left is never valid. No member needs the writes
  * before `start`. Invalid bytes before `synced` are damage, and those after it are a torn tail.
  *
- * The name and the format are those of PROTOCOL_SHARED_LOG, so a release of that version can recover its replicas from it.
  * Only the process that has created a file writes to it, and it holds a lock meanwhile. */
 #ifndef CLOCKWISE_STORE_COMMIT_COMMIT_FILE_H
 #define CLOCKWISE_STORE_COMMIT_COMMIT_FILE_H

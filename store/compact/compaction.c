@@ -34,7 +34,7 @@ enum {
 
 static bool has_btree_to_convert(struct compaction_format format, const struct runs_stats *file)
 {
-    return format.encoding != RUNS_UNPACKED && !file->is_complete &&
+    return !file->is_complete &&
            (file->is_converting ||
             runs_policy_converts(file->btree.rows, file->btree.bytes, format.btree_bytes));
 }

@@ -5,7 +5,6 @@
 #define CLOCKWISE_STORE_FLUSH_IMPL_H
 
 #include "base/cpu.h"
-#include "core/protocol.h"
 #include "store/flush/flush.h"
 #include "store/row/bucket.h"
 #include "store/row/index_row.h"
@@ -56,8 +55,7 @@ static inline struct mixed_table flush_table(const struct flush *f, enum lmdb_db
 
 static inline enum runs_encoding flush_encoding(const struct flush *f)
 {
-    return runs_choose_encoding(&f->v->work.runs, f->v->work.protocol >= PROTOCOL_PACKED_VALUES,
-                                !f->conf->no_compression);
+    return runs_choose_encoding(!f->conf->no_compression);
 }
 
 /* Let the loop have the CPU, and the thread do what cannot wait for the end of the job. */
@@ -135,7 +133,6 @@ void flush_split_note_row(struct flush *f, const struct position *pos,
 /* flush_summary.c. */
 
 /* May the file have summaries and counts of live rows? */
-bool flush_has_summaries(const struct flush *f);
 /* Write or delete the summary of a stored bucket, whose last object is open in f->reader. */
 int flush_write_summary(struct flush *f, const struct position *pos, struct slice bucket);
 /* One job of VNODE_BACKFILL. */

@@ -20,10 +20,6 @@ static bool has_table(const struct flush *f)
 
 int flush_pages_begin(struct flush *f)
 {
-    struct vnode_work *w = &f->v->work;
-
-    /* A recovery does not know the protocol, but a page proves it. */
-    w->protocol = (uint8_t)max_u64(w->protocol, PROTOCOL_PACKED_VALUES);
     int err = flush_create_runs(f);
 
     if (err != 0 || (err = flush_begin(f)) != 0 || has_table(f))

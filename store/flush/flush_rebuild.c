@@ -159,7 +159,7 @@ int flush_repair(struct flush *f, bool data)
         err = clear_leaves(f);
     err = err != 0 ? err : clear_indexes(f);
     err = err != 0 ? err : add_rows(f, &any_damaged);
-    if (err == 0 && !data && flush_has_summaries(f))
+    if (err == 0 && !data)
         err = clear_summaries(f);
     err = err != 0 ? err : flush_apply(f);
     if (err == 0 && data && any_damaged) {

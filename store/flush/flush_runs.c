@@ -4,7 +4,6 @@
 
 #include "base/err.h"
 #include "base/number.h"
-#include "core/protocol.h"
 #include "store/fs/reserve.h"
 #include "store/vnode/vnode_file.h"
 
@@ -24,8 +23,7 @@ unsigned flush_tables_to_convert(struct flush *f)
     struct runs_view *runs;
     unsigned tables = 0;
 
-    if (runs_writer(env, &runs) != 0 ||
-        (runs == NULL && f->v->work.protocol < PROTOCOL_SORTED_RUNS))
+    if (runs_writer(env, &runs) != 0)
         return 0;
     for (enum lmdb_db db = 0; (int)db < RUNS_MIXED_TABLES; db++) {
         const struct runs_table *t = runs_table(runs, db);
@@ -43,7 +41,7 @@ int flush_create_runs(struct flush *f)
         return 0;
     int err = flush_begin(f);
 
-    f->v->work.meta.format = VNODE_FORMAT_RUNS | (f->v->work.meta.format & VNODE_FORMAT_SUMMARIES);
+    f->v->work.meta.format = VNODE_FORMAT_RUNS | VNODE_FORMAT_SUMMARIES;
     f->early = true;
     return flush_commit(f, err != 0 ? err : runs_create(f->v->env));
 }
@@ -111,8 +109,7 @@ int flush_convert_ahead(struct flush *f)
                   runs_policy_converts(b->count, b->data_bytes, f->conf->btree_bytes) ||
                   runs_policy_converts(file->btree.rows, file->btree.bytes, f->conf->btree_bytes);
 
-    if (!is_due || file->is_complete || flush_encoding(f) == RUNS_UNPACKED ||
-        f->v->work.space != RUNS_SPACE_AMPLE)
+    if (!is_due || file->is_complete || f->v->work.space != RUNS_SPACE_AMPLE)
         return 0;
     uint64_t bytes = max_u64(CONVERTED_PER_BYTE * b->data_bytes, CONVERTED_MIN);
 

@@ -55,10 +55,8 @@ static int begin(struct salvage *s, size_t value_len)
     int err = 0;
 
     make_room(v, value_len);
-    if (s->sink.is_packed && s->saved == 0) {
-        v->work.protocol = (uint8_t)max_u64(v->work.protocol, PROTOCOL_PACKED_VALUES);
+    if (s->sink.is_packed && s->saved == 0)
         err = flush_convert_data(s->f, UINT64_MAX);
-    }
     return err != 0 ? err : flush_begin(s->f);
 }
 

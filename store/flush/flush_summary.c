@@ -20,17 +20,9 @@ struct backfill {
     uint64_t count, bytes, summaries;
 };
 
-bool flush_has_summaries(const struct flush *f)
-{
-    return (f->v->work.meta.format & VNODE_FORMAT_SUMMARIES) != 0;
-}
-
 int flush_write_summary(struct flush *f, const struct position *pos, struct slice bucket)
 {
     uint8_t key_room[SUMMARY_ROW_KEY], room[SUMMARY_ROW_MAX];
-
-    if (!flush_has_summaries(f))
-        return 0;
     struct slice key = summary_row_key(pos, key_room);
     struct slice row = summary_row_encode(bucket, &f->reader, room);
 

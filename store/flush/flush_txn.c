@@ -64,8 +64,7 @@ int flush_begin(struct flush *f)
     flush_yield(f);
     f->meta_before = f->v->work.meta;
     f->hidden = f->v->work.hidden;
-    if (f->v->work.protocol >= PROTOCOL_SUMMARIES)
-        f->v->work.meta.format |= VNODE_FORMAT_SUMMARIES;
+    f->v->work.meta.format |= VNODE_FORMAT_SUMMARIES;
     f->change_count = f->timed = 0;
     f->applied = f->amnesia = f->renew = f->early = f->recount = false;
     return vnode_txn_begin(&f->txn, f->v->env, &options);
@@ -83,8 +82,6 @@ static int put_leaf(struct flush *f, uint32_t index, struct merkle_leaf leaf)
     uint64_t room[MERKLE_LEAF_WORDS];
     uint32_t key = htobe32(index);
 
-    if (!flush_has_summaries(f))
-        leaf.live = 0;
     return vnode_txn_put(&f->txn, LMDB_LEAVES, slice_of(&key, sizeof key),
                          merkle_leaf_encode(index, leaf, room), true);
 }

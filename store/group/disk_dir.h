@@ -3,7 +3,7 @@
  *
  *   control          checksum(8) "CWGROUP\n" version(1) shared_id(7) founding(8) inode(8) birth_ns(8)
  *                    segment(8) offset(8) has_keys(1) shared_member(7); little-endian, rewritten in place.
- *                    Releases without PROTOCOL_SHARED_LOG read a version of 8 bytes, so they refuse a member.
+ *                    Releases before 0.4.0 read a version of 8 bytes, so they refuse a member.
  *   <number>.log     segments of the log (disk_record.h)
  *   spare-<slot>     segments that wait for use
  *   rows-<id>/       the rows (disk_tree.h)

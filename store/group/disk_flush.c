@@ -95,8 +95,6 @@ static bool is_conversion_due(const struct disk_tree *t, const struct disk_flush
     struct lmdb_size btree = lmdb_write_size(t->env, LMDB_DATA);
     uint64_t bytes_left = f->row_bytes - min_u64(f->row_bytes, f->next.passed_bytes);
 
-    if (f->limits.encoding == RUNS_UNPACKED)
-        return is_ample && f->wrote_btree && btree.bytes > f->limits.btree_bytes;
     /* A shortage may be what causes the first large flush. Only runs compress, and there is little to copy yet. */
     if (!is_ample && (f->retried || btree.bytes > RUNS_TXN_BYTES))
         return false;

@@ -13,9 +13,8 @@
 #define DISK_FLUSH_GROWTH (48u << 20)
 
 struct disk_flush_limits {
-    size_t step_bytes; /* of the pages that a step changes, which LMDB keeps in memory */
-    uint64_t
-        btree_bytes; /* a larger B-tree is converted; UINT64_MAX: an older release may still need the file */
+    size_t step_bytes;    /* of the pages that a step changes, which LMDB keeps in memory */
+    uint64_t btree_bytes; /* a larger B-tree is converted */
     enum runs_space space;
     enum runs_encoding encoding;
 };

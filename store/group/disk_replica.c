@@ -309,8 +309,7 @@ static void mark_damaged(void *context)
 
 static enum runs_encoding encoding_of(const struct disk_replica *r)
 {
-    return runs_choose_encoding(&r->rows->runs, r->store->allows_packing,
-                                !r->store->conf.no_compression);
+    return runs_choose_encoding(!r->store->conf.no_compression);
 }
 
 static struct disk_flush_limits flush_limits(const struct disk_replica *r)
@@ -320,7 +319,7 @@ static struct disk_flush_limits flush_limits(const struct disk_replica *r)
 
     return (struct disk_flush_limits){
         .step_bytes = disk_min(disk_min(disk_memory_txn_bytes(r), DISK_FLUSH_STEP), fitting),
-        .btree_bytes = r->store->allows_runs ? r->store->conf.btree_bytes : UINT64_MAX,
+        .btree_bytes = r->store->conf.btree_bytes,
         .encoding = encoding_of(r),
         .space = is_short ? RUNS_SPACE_SHORT : RUNS_SPACE_AMPLE};
 }

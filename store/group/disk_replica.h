@@ -148,9 +148,7 @@ struct group_store {
     struct disk_shared shared;
     struct group_store_stats stats;
     struct compaction_conf compaction;
-    bool allows_runs, allows_packing;
     bool vnodes_full; /* see group_store_set_vnodes_full() */
-    bool allows_scrub_file;
     uint8_t shard_bits[LIMIT_DATABASES];
     uint32_t replica_count; /* see group_store_replicas() */
     uint64_t most_replicas;

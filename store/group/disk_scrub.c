@@ -67,8 +67,7 @@ static void end_step(struct disk_replica *r, uint64_t now_us)
         s->read.scan = (struct disk_scan){0};
         s->unsaved_bytes = 0;
     }
-    if (has_ended ? s->has_file
-                  : s->unsaved_bytes >= SCRUB_FILE_EVERY_BYTES && r->store->allows_scrub_file)
+    if (has_ended ? s->has_file : s->unsaved_bytes >= SCRUB_FILE_EVERY_BYTES)
         disk_jobs_start(r->store->jobs, DISK_LANE_BULK, &s->file_job);
 }
 

@@ -22,7 +22,7 @@ static struct disk_shared *shared_of(struct disk_job *job)
 
 static bool is_usable(const struct disk_shared *s)
 {
-    return s->allowed && commit_client_is_open(&s->client);
+    return !s->is_closing && commit_client_is_open(&s->client);
 }
 
 /* Members. */
@@ -124,7 +124,7 @@ void disk_shared_start_sync(struct disk_shared *s, struct disk_log *l)
     ASSERT(!l->sync.job.busy);
     commit_client_count_sync(&s->client, 1);
     /* The elections of unused databases are not worth a file. */
-    bool shares = s->allowed && l->has_ample_space && is_shareable(l) &&
+    bool shares = !s->is_closing && l->has_ample_space && is_shareable(l) &&
                   commit_client_shares(&s->client, l->has_keys);
 
     if (shares && l->member.number != 0) {

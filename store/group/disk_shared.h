@@ -17,7 +17,7 @@
 struct disk_shared {
     struct disk_jobs *jobs;
     struct group_store_stats *stats;
-    bool allowed;
+    bool is_closing;             /* the members leave, and none joins */
     struct commit_client client; /* attached while there are members */
 
     TAILQ_HEAD(, disk_log) members;

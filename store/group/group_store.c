@@ -225,7 +225,7 @@ void group_store_close(struct group_store *s)
 {
     if (s == NULL)
         return;
-    s->shared.allowed = false;
+    s->shared.is_closing = true;
     for (;;) {
         bool any = false;
 
@@ -280,26 +280,6 @@ uint32_t group_store_replicas(const struct group_store *s)
 void group_store_set_most_replicas(struct group_store *s, uint64_t most)
 {
     s->most_replicas = most;
-}
-
-void group_store_allow_scrub_file(struct group_store *s, bool allowed)
-{
-    s->allows_scrub_file = allowed;
-}
-
-void group_store_allow_runs(struct group_store *s, bool allowed)
-{
-    s->allows_runs = allowed;
-}
-
-void group_store_allow_packing(struct group_store *s, bool allowed)
-{
-    s->allows_packing = allowed;
-}
-
-void group_store_allow_shared_log(struct group_store *s, bool allowed)
-{
-    s->shared.allowed = allowed;
 }
 
 void group_store_set_vnodes_full(struct group_store *s, bool full)

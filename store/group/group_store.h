@@ -91,18 +91,6 @@ uint32_t group_store_replicas(const struct group_store *s);
 /* With so many, it refuses to create the replica of a shard above 0, as if it had no memory, and logs an error. */
 void group_store_set_most_replicas(struct group_store *s, uint64_t most);
 
-/* Do all members speak PROTOCOL_SORTED_RUNS? Until then no file gets its first run. */
-void group_store_allow_runs(struct group_store *s, bool allowed);
-
-/* Likewise for PROTOCOL_SCRUB_PLACE. */
-void group_store_allow_scrub_file(struct group_store *s, bool allowed);
-
-/* Likewise for PROTOCOL_PACKED_VALUES. */
-void group_store_allow_packing(struct group_store *s, bool allowed);
-
-/* Do all members speak PROTOCOL_SHARED_LOG? Until then each replica syncs its own log. */
-void group_store_allow_shared_log(struct group_store *s, bool allowed);
-
 /* Does database 0 refuse writes for lack of disk space? The replicas then free what they can. */
 void group_store_set_vnodes_full(struct group_store *s, bool full);
 

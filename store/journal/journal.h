@@ -88,9 +88,6 @@ uint64_t journal_append(struct journal *j, enum journal_type type, uint32_t part
  * the next is written. For the thread that appends. */
 void journal_allow_pages(struct journal *j);
 
-/* May it sync through the commit log? Not at first. */
-void journal_allow_commit_log(struct journal *j, bool allowed);
-
 /* Bytes that wait for the next segment. journal_check() refuses from 32 MiB on. */
 uint64_t journal_backlog(const struct journal *j);
 

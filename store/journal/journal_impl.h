@@ -48,8 +48,6 @@ struct batch {
 
 /* The journal's use of the commit log. Every direct sync is a checkpoint: the copies before it are no longer needed. */
 struct journal_share {
-    _Atomic bool allowed;
-
     /* Guarded by the lock. */
     size_t written_bytes; /* since the last sync began */
     struct buf written; /* those bytes, while the node has a commit log and unless `needs_direct` */

@@ -4,11 +4,6 @@
 #include "base/clock.h"
 #include "store/journal/journal_member.h"
 
-void journal_allow_commit_log(struct journal *j, bool allowed)
-{
-    j->share.allowed = allowed;
-}
-
 static bool has_commit_log(const struct journal_share *s)
 {
     return s->client.area != NULL && s->client.area->open_file != 0;
@@ -20,7 +15,7 @@ void journal_share_note_write(struct journal *j, struct slice records)
 
     s->written_bytes += records.len;
     s->needs_direct =
-        s->needs_direct || !s->allowed || COMMIT_WRITE_HEAD + s->written_bytes > COMMIT_WRITE_MAX ||
+        s->needs_direct || COMMIT_WRITE_HEAD + s->written_bytes > COMMIT_WRITE_MAX ||
         (has_commit_log(s) && buf_append(&s->written, records.data, records.len) != 0);
 }
 

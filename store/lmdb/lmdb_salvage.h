@@ -47,7 +47,7 @@ struct salvage_sink {
     void (*gap)(void *arg, struct slice first, struct slice last);
     void *arg;
     bool damaged;   /* set also if nothing is lost */
-    bool is_packed; /* set before the first row if the file needs PROTOCOL_PACKED_VALUES */
+    bool is_packed; /* set before the first row if the file has packed values */
 };
 
 /* Above every key. */

@@ -68,8 +68,6 @@ static int verify_file(struct offline_rows *r, const char *dir, struct disk_prog
     err = err != 0 ? err : disk_tree_salvage(&r->logged->tree, r->file, &sink, progress);
     if (err != 0)
         return err;
-    r->is_packed = sink.is_packed;
-    r->has_runs = lmdb_salvage_has(r->file, LMDB_RANGES);
     err = sink.damaged ? -ERR_CORRUPT : offline_damage_check_file(folder);
     r->file_damaged = err == -ERR_CORRUPT;
     return r->file_damaged ? r->error : err;

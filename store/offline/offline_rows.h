@@ -10,7 +10,6 @@
 
 struct offline_rows {
     bool file_damaged;
-    bool has_runs, is_packed;
     uint64_t applied, complete; /* as in struct disk_progress */
     bool lost_entries;          /* after `applied` */
     struct buf gaps;     /* pairs of strings: the first and last key of rows that may be missing */

@@ -157,10 +157,8 @@ static int write_row(void *arg, struct slice key, struct slice value)
 
 int offline_salvage_build(struct offline_salvage *s, const char *folder)
 {
-    /* An older release can open the new file if it could open the old one. */
     struct writer w = {
-        .flush.limits = {DISK_FLUSH_STEP, s->rows.has_runs ? DISK_FLUSH_STEP : UINT64_MAX,
-                         RUNS_SPACE_AMPLE, s->rows.is_packed ? RUNS_COMPRESSED : RUNS_UNPACKED}};
+        .flush.limits = {DISK_FLUSH_STEP, DISK_FLUSH_STEP, RUNS_SPACE_AMPLE, RUNS_COMPRESSED}};
     char path[FILE_PATH];
 
     ASSERT(!s->is_built);

@@ -11,7 +11,7 @@
  *   run   first_page(8), then 4 bytes each of pages, data_pages, root, depth, first_line, lines, prefix_len, low, high, rows
  *         and bytes
  *
- * Version 2 needs PROTOCOL_PACKED_VALUES. Its state ends with the varints next_value_page, saved_in_runs, saved_in_long_values and
+ * Version 2 has packed values. Its state ends with the varints next_value_page, saved_in_runs, saved_in_long_values and
  * least_encoding. A range with packed values has 0x80 added to its count, and each run is followed by first_page(8),
  * saved_bytes(8), pages(4) and long_values(4).
  *
@@ -48,7 +48,7 @@ struct runs_table {
 
 /* How values are written. The numbers are on disk. */
 enum runs_encoding {
-    RUNS_UNPACKED, /* as before PROTOCOL_PACKED_VALUES */
+    RUNS_UNPACKED, /* as in version 1 */
     RUNS_PACKED,
     RUNS_COMPRESSED, /* and packed */
 };

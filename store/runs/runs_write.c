@@ -689,7 +689,6 @@ static void measure_values(const struct runs_state *s, struct runs_stats *out)
 
     out->has_collections = pages->runs > 0;
     out->saved_bytes = s->saved_in_long_values + (uint64_t)((double)s->saved_in_runs * live);
-    out->is_packed = s->is_packed;
     if (t->runs > 0)
         out->least_encoding = (enum runs_encoding)s->least_encoding;
     out->is_converting = t->boundary.len > 0;

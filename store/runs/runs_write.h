@@ -24,8 +24,7 @@ struct runs_options {
     size_t
         batch_bytes; /* of new or of replaced pages, after which a batch has no room for another range */
     enum runs_space space;
-    enum runs_encoding
-        encoding; /* after one batch with more than RUNS_UNPACKED, earlier releases refuse the file */
+    enum runs_encoding encoding;  /* more than RUNS_UNPACKED raises a file of version 1 */
     runs_summary_fn *summary_len; /* NULL: no row gets a summary */
 };
 
@@ -98,10 +97,9 @@ int runs_recode(struct lmdb_env *e, const struct runs_options *options, struct r
 /* Over all tables. */
 struct runs_stats {
     uint64_t runs, bytes;
-    bool has_collections;   /* LMDB_COLLECTIONS has runs */
-    uint64_t garbage_bytes; /* the part of `bytes` that merges will free: an estimate */
-    uint64_t saved_bytes;   /* by compression: an estimate */
-    bool is_packed;
+    bool has_collections;              /* LMDB_COLLECTIONS has runs */
+    uint64_t garbage_bytes;            /* the part of `bytes` that merges will free: an estimate */
+    uint64_t saved_bytes;              /* by compression: an estimate */
     enum runs_encoding least_encoding; /* as in struct runs_state */
     bool is_converting, is_complete;   /* LMDB_DATA is partly or wholly in runs */
     struct lmdb_size btree;            /* the rest of it */
@@ -110,12 +108,8 @@ struct runs_stats {
 /* Outside of a transaction. What cannot be read counts as 0. */
 struct runs_stats runs_measure(struct lmdb_env *e);
 
-/* The encoding for a file. A packed one proves that all members speak PROTOCOL_PACKED_VALUES, also while a start does not know that yet. */
-static inline enum runs_encoding runs_choose_encoding(const struct runs_stats *file, bool may_pack,
-                                                      bool compresses)
+static inline enum runs_encoding runs_choose_encoding(bool compresses)
 {
-    if (!may_pack && !file->is_packed)
-        return RUNS_UNPACKED;
     return compresses ? RUNS_COMPRESSED : RUNS_PACKED;
 }
 

@@ -163,7 +163,7 @@ void vnode_measure(struct vnode *v, struct lmdb_env *env)
     v->work.runs = runs_measure(env);
 }
 
-/* A leaf from before PROTOCOL_SUMMARIES counts too few rows, and none counts too many. So the right total proves each leaf right. */
+/* A leaf that awaits the backfill counts too few rows, and none counts too many. So the right total proves each leaf right. */
 static void publish_live_spans(struct vnode *v)
 {
     const struct vnode_work *w = &v->work;

@@ -18,8 +18,8 @@
  *   60  4  rows that the indexes by time should have, and one, modulo 2^32; 0: not counted yet. Builds that do not
  *          count leave it as it is: then the indexes are made anew once
  *   64  8  hash64 of bytes 0..63
- * The format is 1, or 2 once the file has sorted runs. Releases before PROTOCOL_SORTED_RUNS refuse format 2.
- * 4 is added once the file may have summaries and counts of live rows. Releases before PROTOCOL_SUMMARIES refuse that.
+ * The format is 1, or 2 once the file has sorted runs.
+ * 4 is added by the first flush, after which the file may have summaries and counts of live rows.
  *
  * Row "hidden", 16 bytes: the number of struct vnode_hidden, and its hash64. It is written from PROTOCOL_KEY_COUNTS on, because older
  * releases would not update it.

@@ -87,7 +87,7 @@ static struct store_conf conf_for(const char *dir, const char *boot)
     return (struct store_conf){
         .data_dir = dir,
         .q_bits = Q_BITS,
-        .commit_area = commit.conf.area,
+        .commit_area = has_runs ? commit.conf.area : NULL,
         .workers = commit.conf.workers,
         .boot_id = planted_ids ? "live" : boot,
         .durability = planted ? STORE_NEVER : durability,
@@ -95,7 +95,7 @@ static struct store_conf conf_for(const char *dir, const char *boot)
         .map_bytes = 64 << 20,
         .segment_bytes = 64 << 10,
         .flush_age_ms = 3600000,
-        .btree_bytes = 1,
+        .btree_bytes = has_runs ? 1 : UINT64_MAX,
         .convert_bytes = converts_slowly,
         .split_shift = SPLIT_SHIFT,
     };
@@ -118,7 +118,7 @@ static struct store *open_store(const char *dir, const char *boot)
             store_close(s);
             return NULL;
         }
-    store_set_protocol(s, has_runs ? PROTOCOL_NEWEST : 0);
+    store_set_protocol(s, has_runs ? PROTOCOL_NEWEST : PROTOCOL_NEWEST - 1);
     store_set_compaction(s, &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 4096});
     return s;
 }

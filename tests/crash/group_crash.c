@@ -164,7 +164,7 @@ static void record(struct rand *rand, bool found)
         if (rand_chance(rand, 15000))
             compact_under_writes(&p->live);
         /* The members leave, and later join the same file again, or a new one. */
-        group_store_allow_shared_log(p->live.store, i % 100 < 95);
+        p->live.store->shared.is_closing = i % 100 >= 95;
         if (i == STEPS / 3)
             commit_rig_restart(&commit);
     }
@@ -374,7 +374,6 @@ static void open_receiver(struct rig *r, const char *dir)
     init_rig(r, replicas, dir);
     r->conf.btree_bytes = btree_bytes;
     ASSERT(rig_open_as(r, RIG_FOUNDING, true) == 0);
-    group_store_allow_packing(r->store, btree_bytes != 0);
 }
 
 static void cut_refills(struct rand *rand)

@@ -37,7 +37,7 @@ struct rig_image {
 struct rig {
     struct rig_history *history;
     uint32_t group;
-    /* Sorted runs are allowed if it sets btree_bytes. */
+    /* The rows stay in a B-tree unless it sets btree_bytes. */
     struct group_store_conf conf;
     struct group_store *store;
     const struct group_disk *disk;
@@ -205,8 +205,8 @@ static inline void rig_close_replica(struct rig *r, enum group_close how)
 static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
 {
     ASSERT(group_store_open(&r->store, &r->conf) == 0);
-    group_store_allow_runs(r->store, r->conf.btree_bytes != 0);
-    group_store_allow_shared_log(r->store, true);
+    if (r->conf.btree_bytes == 0)
+        r->store->conf.btree_bytes = UINT64_MAX;
     int err = rig_open_replica(r, founding, create);
 
     if (err != 0)
@@ -619,8 +619,6 @@ static inline void rig_step(struct rig *r, struct rig *other, struct rand *rand)
         rig_catch_up(r);
     }
     rig_turn(r);
-    /* The next upgrade comes when the conversion has ended. */
-    group_store_allow_packing(r->store, rig_layout(r) == RIG_RUNS);
 }
 
 static inline bool rig_images_equal(const struct rig_image *a, const struct rig_image *b)

@@ -86,7 +86,7 @@ static inline struct store_conf kit_conf(const char *dir)
         .segment_bytes = 256 << 10,
         .flush_age_ms = 3600000,
         .no_compression = true, /* the values are mostly zeros, and tests count their pages */
-        .btree_bytes = kit_layout != KIT_BTREES,
+        .btree_bytes = kit_layout != KIT_BTREES ? 1 : UINT64_MAX,
         .convert_bytes = kit_layout == KIT_CONVERTING ? 200 : 0,
     };
 }

@@ -351,7 +351,8 @@ static void older_values_are_compressed_only_while_the_disk_has_room(void **stat
     kit_flush(store);
     /* A restart may replay the journal, whose flush would compress the values already. */
     store->conf.no_compression = store->flush_conf.no_compression = false;
-    store_set_protocol(store, PROTOCOL_NEWEST);
+    if (kit_layout == KIT_BTREES)
+        store->flush_conf.btree_bytes = FLUSH_BTREE_BYTES;
     for (int has_room = 0; has_room <= 1; has_room++) {
         room_bytes = has_room ? UINT64_C(1) << 39 : 4096;
         store_compact(store);

@@ -324,6 +324,7 @@ static void an_interrupted_flush_has_stored_complete_but_not_applied(void **stat
     struct slice found;
     char key[16];
 
+    a->conf.no_compression = true; /* or the zeros would fit into one step */
     start(a);
     rig_write(a, 2);
     write_slowly(a, 3);
@@ -332,7 +333,8 @@ static void an_interrupted_flush_has_stored_complete_but_not_applied(void **stat
         snprintf(key, sizeof key, "\x01%d", i);
         add_effect(a, key, &(struct slice){bytes, sizeof bytes});
     }
-    rows_syncs_left = 1;
+    /* The flush has three steps. In runs, each commits its pages in about eight transactions. */
+    rows_syncs_left = a->conf.btree_bytes != 0 ? 14 : 1;
     on_sync = fail_later_rows_sync;
     for (commit_effects(a); !a->news.failed;)
         rig_wait(a);
@@ -454,7 +456,6 @@ static void the_scrub_goes_on_after_a_restart(void **state)
     a->conf.scrub_pause_ms = 1;
     a->conf.scrub_rate = 1 << 30;
     rig_open(a);
-    group_store_allow_scrub_file(a->store, true);
     for (rig_turn(a); count_files(f->dir_a, "groups/1/scrub") == 0;)
         rig_wait(a);
     rig_close(a);

@@ -66,7 +66,7 @@ static void check_offline(struct rig *r)
     offline_replica_close(replica);
 }
 
-static void a_btree_converts_in_steps_and_only_when_that_is_allowed(void **state)
+static void a_btree_converts_in_steps(void **state)
 {
     struct fixture *f = *state;
     struct rig *a = &f->a;
@@ -75,7 +75,7 @@ static void a_btree_converts_in_steps_and_only_when_that_is_allowed(void **state
     a->conf.memory_bytes = 128 << 10;
     start(a);
     start(&f->b);
-    group_store_allow_runs(a->store, false);
+    a->store->conf.btree_bytes = UINT64_MAX;
     rig_write(a, 400);
     rig_flush(a);
     reopen_unchanged(a);
@@ -99,10 +99,10 @@ static void the_conversion_may_begin_during_a_compaction(void **state)
     struct rig *a = &((struct fixture *)*state)->a;
 
     start(a);
-    group_store_allow_runs(a->store, false);
+    a->store->conf.btree_bytes = UINT64_MAX;
     rig_write(a, 400);
     rig_flush(a);
-    group_store_allow_runs(a->store, true);
+    a->store->conf.btree_bytes = a->conf.btree_bytes;
     for (int i = 0; i < 3; i++) {
         compact(a, true);
         rig_check_rows(a, a->applied);
@@ -331,7 +331,7 @@ static void deleted_collections_and_old_epochs_free_their_pages_within_seconds(v
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST_WITH_RUNS(a_btree_converts_in_steps_and_only_when_that_is_allowed),
+        TEST_WITH_RUNS(a_btree_converts_in_steps),
         TEST_WITH_RUNS(the_state_row_stays_in_memory_after_a_flush_and_a_restart),
         TEST_WITH_RUNS(the_conversion_may_begin_during_a_compaction),
         TEST_WITH_RUNS(deleted_collections_and_old_epochs_free_their_pages_within_seconds),

@@ -263,18 +263,14 @@ static void a_hung_checkpoint_keeps_its_copies_and_stops_no_other_replica(void *
     close_all();
 }
 
-static void an_older_member_or_a_filling_disk_prevents_a_shared_log(void **state)
+static void a_filling_disk_prevents_a_shared_log(void **state)
 {
     open_all(((struct fixture *)*state)->dir_a, 1 << 20);
-    group_store_allow_shared_log(rigs->store, false);
-    write_together(REPLICAS, 5);
-    assert_int_equal(commit.conf.area->open_file, 0);
     free_bytes = DISK_BYTES / 4;
     for (size_t i = 0; i < REPLICAS; i++) {
         rig_close_replica(&rigs[i], GROUP_CLOSE_KEEP);
         assert_int_equal(rig_open_replica(&rigs[i], RIG_FOUNDING, false), 0);
     }
-    group_store_allow_shared_log(rigs->store, true);
     write_together(REPLICAS, 5);
     assert_int_equal(commit.conf.area->open_file, 0);
     close_all();
@@ -530,7 +526,7 @@ int main(void)
         TEST(busy_replicas_share_one_sync_and_a_lone_one_syncs_directly),
         TEST(an_idle_member_does_not_keep_the_ring_from_wrapping),
         TEST(a_hung_checkpoint_keeps_its_copies_and_stops_no_other_replica),
-        TEST(an_older_member_or_a_filling_disk_prevents_a_shared_log),
+        TEST(a_filling_disk_prevents_a_shared_log),
         TEST(damage_gives_every_member_a_new_voter_id_but_one_bit_is_corrected),
         TEST(the_quarantined_copy_has_the_entries_after_the_damage),
         TEST(a_recreated_replica_gets_nothing_of_the_removed_one),

@@ -141,7 +141,7 @@ static void merges_keep_the_encoding_and_a_recoding_raises_it(void **state)
     kit.has_documents = true;
     kit.options = (struct runs_options){.txn_bytes = 32 << 10, .batch_bytes = 200 << 10};
     flush(t, (struct changes){0, KEYS, 1, 0});
-    assert_false(runs_measure(kit.env).is_packed);
+    assert_int_equal(runs_measure(kit.env).least_encoding, RUNS_UNPACKED);
     while (kit.options.encoding < RUNS_COMPRESSED) {
         struct run_key from = {0};
 

@@ -3,6 +3,7 @@
 #include "store/snapshot/snapshot.h"
 #include "store/summary.h"
 #include "store/vnode/vnode_file.h"
+#include "store/vnode/vnode_txn.h"
 #include "tests/unit/kit/store_kit.h"
 
 #include <fcntl.h>
@@ -54,10 +55,10 @@ static int tear_down(void **state)
     return 0;
 }
 
-static void open_store(uint8_t protocol)
+static void open_store(void)
 {
     store = kit_open_conf(&conf);
-    store_set_protocol(store, protocol);
+    store_set_protocol(store, PROTOCOL_NEWEST - 1);
 }
 
 /* A replay would hide what the file holds. */
@@ -170,22 +171,51 @@ static void damage(struct slice bytes)
     close(fd);
 }
 
-static void fill(uint8_t protocol, size_t size)
+static void fill(size_t size)
 {
-    open_store(protocol);
+    open_store();
     write_keys(0, FEW, size);
     settle();
     write_keys(FEW, KEYS, 0);
     settle();
 }
 
+/* Close the store, and leave the file as release 0.3.0 did: without summaries, and without counts of live rows. */
+static void close_in_old_format(void)
+{
+    const struct runs_options options = {
+        .txn_bytes = 1 << 20, .batch_bytes = 1 << 20, .encoding = RUNS_PACKED};
+    struct vnode_txn txn = {0};
+
+    close_without_journal();
+    open_store();
+    struct vnode *v = vnode();
+
+    assert_int_equal(vnode_txn_begin(&txn, v->env, &options), 0);
+    assert_int_equal(vnode_txn_clear(&txn, LMDB_LEAVES), 0);
+    for (uint32_t i = 0; i < 1u << v->work.meta.leaf_bits; i++) {
+        struct merkle_leaf leaf = {.hash = v->work.leaves[i].hash};
+        uint64_t room[MERKLE_LEAF_WORDS];
+        uint32_t key = htobe32(i);
+
+        assert_int_equal(vnode_txn_put(&txn, LMDB_LEAVES, slice_of(&key, sizeof key),
+                                       merkle_leaf_encode(i, leaf, room), true),
+                         0);
+    }
+    assert_int_equal(vnode_txn_apply(&txn), 0);
+    assert_int_equal(vnode_txn_commit(&txn, false), 0);
+    v->work.meta.format &= ~(uint32_t)VNODE_FORMAT_SUMMARIES;
+    assert_int_equal(vnode_commit_meta(v), 0);
+    close_without_journal();
+}
+
 static void keys_are_read_without_their_values_and_without_most_tombstones(void **state)
 {
     (void)state;
-    fill(PROTOCOL_SUMMARIES, LARGE);
+    fill(LARGE);
     close_without_journal();
     damage(slice_str("987654321"));
-    open_store(PROTOCOL_SUMMARIES);
+    open_store();
     assert_int_equal(scan_keys().summaries, FEW);
     assert_in_range(scan_keys().tombstones, 0, 3 * FEW);
     for (unsigned i = 0; i < FEW; i++)
@@ -198,7 +228,7 @@ static void short_compressed_rows_are_summarized_without_decompression(void **st
 {
     (void)state;
     conf.no_compression = false;
-    fill(PROTOCOL_PACKED_VALUES, SMALL);
+    fill(SMALL);
     for (unsigned i = 0; i < FEW; i++)
         write_keys(i, i + 1, 400 + 37 * i);
     settle();
@@ -213,18 +243,15 @@ static void short_compressed_rows_are_summarized_without_decompression(void **st
     assert_int_equal(scrub(), SNAPSHOT_END);
 }
 
-static void an_old_file_is_backfilled_once_all_nodes_can_read_it(void **state)
+static void an_old_file_is_backfilled(void **state)
 {
     (void)state;
-    fill(PROTOCOL_SUMMARIES - 1, 60000);
-    close_without_journal();
-    open_store(PROTOCOL_SUMMARIES - 1);
-    scan_keys();
-    settle();
+    fill(60000);
+    close_in_old_format();
+    assert_int_equal(scrub(), SNAPSHOT_END);
+    open_store();
     assert_int_equal(vnode()->work.meta.format, in_runs ? VNODE_FORMAT_RUNS : VNODE_FORMAT);
-    assert_int_equal(scan_keys().summaries, 0);
-
-    store_set_protocol(store, PROTOCOL_SUMMARIES);
+    assert_null(vnode()->live_spans);
     write_keys(0, 1, 0);
     write_keys(FEW, FEW + 1, LARGE);
     settle();
@@ -232,7 +259,7 @@ static void an_old_file_is_backfilled_once_all_nodes_can_read_it(void **state)
     settle();
     close_without_journal();
     assert_int_equal(scrub(), SNAPSHOT_END);
-    open_store(PROTOCOL_SUMMARIES);
+    open_store();
     assert_int_equal(scan_keys().summaries, FEW);
     assert_in_range(scan_keys().tombstones, 0, 3 * FEW);
 }
@@ -244,13 +271,13 @@ static void a_split_takes_steps_between_writes_and_reads_no_large_value(void **s
     unsigned flushes = 0;
 
     (void)state;
-    open_store(PROTOCOL_SUMMARIES);
+    open_store();
     write_keys(0, FEW, LARGE);
     settle();
     close_without_journal();
     damage(slice_str("987654321"));
     conf.split_shift = SHIFT;
-    open_store(PROTOCOL_SUMMARIES);
+    open_store();
     uint64_t id = vnode()->id;
 
     do {
@@ -275,7 +302,7 @@ static void a_comparison_reads_no_large_value(void **state)
     struct snapshot *s;
 
     (void)state;
-    fill(PROTOCOL_SUMMARIES, LARGE);
+    fill(LARGE);
     uint64_t root = vnode()->root;
 
     close_without_journal();
@@ -299,10 +326,10 @@ static void the_final_check_of_a_large_file_takes_steps(void **state)
     int rc, steps = 0;
 
     (void)state;
-    open_store(PROTOCOL_SUMMARIES - 1);
+    open_store();
     write_keys(0, KEYS, LARGE);
     settle();
-    close_without_journal();
+    close_in_old_format();
     assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
     for (; (rc = snapshot_verify(s, 1 << MERKLE_LEAF_BITS_FIRST, &rows, &bytes, &bad)) ==
            SNAPSHOT_SOUND;
@@ -319,7 +346,7 @@ static void summaries_survive_a_split_of_the_leaves(void **state)
     char text[KIT_KEY];
 
     (void)state;
-    fill(PROTOCOL_SUMMARIES, LARGE);
+    fill(LARGE);
     for (unsigned n = names[KEYS - 1] + 1; vnode()->work.meta.leaf_bits == MERKLE_LEAF_BITS_FIRST;
          n++) {
         while (kit_partition(kit_key(n, text)) == P && kit_delete(store, n, &lsn) == -ERR_BUSY)
@@ -329,7 +356,7 @@ static void summaries_survive_a_split_of_the_leaves(void **state)
     }
     close_without_journal();
     assert_int_equal(scrub(), SNAPSHOT_END);
-    open_store(PROTOCOL_SUMMARIES);
+    open_store();
     assert_int_equal(scan_keys().summaries, FEW);
     assert_in_range(scan_keys().tombstones, 0, 3 * FEW);
 }
@@ -340,7 +367,7 @@ static void scans_and_lookups_follow_random_changes(void **state)
 
     (void)state;
     rand_seed(&r, 1);
-    fill(PROTOCOL_SUMMARIES, LARGE);
+    fill(LARGE);
     for (unsigned round = 0; round < 20; round++) {
         /* In the middle, the counters of some spans overflow. */
         if (round == 7 || round == 14)
@@ -370,7 +397,7 @@ static void a_damaged_summary_is_not_used_and_costs_no_row(void **state)
     uint8_t copy[OBJECT_SUMMARY_MAX];
 
     (void)state;
-    fill(PROTOCOL_SUMMARIES, LARGE);
+    fill(LARGE);
     uint64_t digest = look_up(0, false), id = vnode()->id;
 
     assert_true(object_is_summary(object.encoded));
@@ -378,7 +405,7 @@ static void a_damaged_summary_is_not_used_and_costs_no_row(void **state)
     close_without_journal();
     damage(slice_of(copy, object.encoded.len));
     assert_int_not_equal(scrub(), SNAPSHOT_END);
-    open_store(PROTOCOL_SUMMARIES);
+    open_store();
     int rc =
         store_scan_keys(store, P, &(struct position){{0}}, KEYS, count_object, &(struct counts){0});
 
@@ -397,8 +424,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(
             keys_are_read_without_their_values_and_without_most_tombstones, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(an_old_file_is_backfilled_once_all_nodes_can_read_it,
-                                        set_up, tear_down),
+        cmocka_unit_test_setup_teardown(an_old_file_is_backfilled, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_split_takes_steps_between_writes_and_reads_no_large_value,
                                         set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_comparison_reads_no_large_value, set_up, tear_down),

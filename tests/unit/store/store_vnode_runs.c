@@ -63,10 +63,10 @@ static int tear_down(void **state)
     return 0;
 }
 
-static void open_store(uint8_t protocol)
+static void open_store(void)
 {
     store = kit_open_conf(&conf);
-    store_set_protocol(store, protocol);
+    store_set_protocol(store, PROTOCOL_NEWEST);
 }
 
 /* A replay would hide what the file holds. */
@@ -195,21 +195,25 @@ static unsigned scan_offline(int status)
 
 /* Formats. */
 
-static void a_file_converts_once_it_is_large_and_all_nodes_can_read_it(void **state)
+static void a_file_converts_once_it_is_large(void **state)
 {
     (void)state;
     conf.btree_bytes = 64 << 10;
-    open_store(PROTOCOL_SORTED_RUNS);
+    open_store();
     put_keys(0, 100, 0);
-    store_set_protocol(store, PROTOCOL_SORTED_RUNS - 1);
-    put_keys(100, KEYS, 0);
-    assert_int_equal(vnode()->work.meta.format, 1);
     assert_false(lmdb_write_has(vnode()->env, LMDB_RANGES));
+    close_without_journal();
+    conf.btree_bytes = UINT64_MAX;
+    open_store();
+    put_keys(100, KEYS, 0);
+    assert_int_equal(vnode()->work.meta.format, 1 + 4);
+    close_without_journal();
 
-    store_set_protocol(store, PROTOCOL_SORTED_RUNS);
+    conf.btree_bytes = 64 << 10;
+    open_store();
     put_keys(0, 10, 0);
-    assert_int_equal(vnode()->work.meta.format, 2);
-    assert_in_range(runs_of(LMDB_DATA).rows, 10, KEYS / 10);
+    assert_int_equal(vnode()->work.meta.format, 2 + 4);
+    assert_in_range(runs_of(LMDB_DATA).rows, 10, KEYS / 4);
     put_keys(0, KEYS / 4, 0);
     assert_true(runs_of(LMDB_DATA).complete);
     close_without_journal();
@@ -220,11 +224,11 @@ static void a_file_converts_once_it_is_large_and_all_nodes_can_read_it(void **st
 static void a_marked_file_without_runs_is_damaged(void **state)
 {
     (void)state;
-    open_store(PROTOCOL_SORTED_RUNS);
+    open_store();
     vnode()->work.meta.format = VNODE_FORMAT_RUNS;
     assert_int_equal(vnode_commit_meta(vnode()), 0);
     store_close(store);
-    open_store(PROTOCOL_SORTED_RUNS);
+    open_store();
     assert_int_equal(store->stats.quarantined_vnodes, 1);
 }
 
@@ -304,7 +308,8 @@ static void all_tables_follow_a_model_before_during_and_after_the_conversion(voi
 
         /* The count of flushes varies. At one row each, they cannot finish a table in the first round. */
         conf.convert_bytes = round <= 3 ? 1 : round < 10 ? 1u << (round + 4) : 0;
-        open_store(round < 7 ? PROTOCOL_SORTED_RUNS - (round < 3) : PROTOCOL_SUMMARIES);
+        conf.btree_bytes = round < 3 ? UINT64_MAX : 1;
+        open_store();
         for (unsigned i = 0; i < KEYS / 3; i++)
             change_row(&r, now_ms - HOUR_MS);
         if (round % 4 == 0)
@@ -313,7 +318,7 @@ static void all_tables_follow_a_model_before_during_and_after_the_conversion(voi
         settle(now_ms);
         if (round % 5 == 0) {
             close_without_journal(); /* a later replay would bring tombstones back */
-            open_store(PROTOCOL_SORTED_RUNS);
+            open_store();
             purge(now_ms);
         }
         check_model(now_ms, round % 5 == 0);
@@ -348,7 +353,7 @@ static void a_write_that_changes_every_table_costs_less_than_a_page(void **state
 
     (void)state;
     conf.btree_bytes = 0;
-    open_store(PROTOCOL_SORTED_RUNS);
+    open_store();
     rand_seed(&r, 1);
     for (unsigned n = 0; n < MANY + WRITES; n++) {
         unsigned i = n < MANY ? n : (unsigned)rand_below(&r, MANY);
@@ -378,21 +383,27 @@ static void a_write_that_changes_every_table_costs_less_than_a_page(void **state
 static void a_scan_pauses_among_deleted_rows_and_a_batch_of_hints_is_full(void **state)
 {
     struct position cursor = {{0}};
-    unsigned count = 0, left = KEYS;
+    unsigned count = 0, left = KEYS, hints_left = KEYS;
 
     (void)state;
-    open_store(PROTOCOL_SORTED_RUNS);
+    open_store();
     for (unsigned i = 0; i < KEYS; i++) {
         PATIENTLY(kit_delete(store, names[i], &lsn));
         set_hint(i, true);
     }
     settle(start_ms);
-    for (unsigned i = 0; i < KEYS; i++)
-        if (position(i).b[0] < (P << (8 - KIT_Q)) + 3) {
+    for (unsigned i = 0; i < KEYS; i++) {
+        unsigned part = position(i).b[0] - (P << (8 - KIT_Q)); /* of 32 */
+
+        if (part < 3) {
             remove_key(i);
-            set_hint(i, false);
             left--;
         }
+        if (part < 2) { /* more could cause a merge */
+            set_hint(i, false);
+            hints_left--;
+        }
+    }
     settle(start_ms);
     assert_true(runs_of(LMDB_DATA).garbage > 0); /* no merge has dropped the deleted rows */
     assert_true(runs_of(LMDB_HINTS).garbage > 0);
@@ -402,7 +413,7 @@ static void a_scan_pauses_among_deleted_rows_and_a_batch_of_hints_is_full(void *
     assert_int_equal(store_scan(store, P, &cursor, 10, count_object, &count), 0);
     assert_int_equal(count, 10);
     assert_int_equal(scan(false), left);
-    assert_int_equal(scan(true), left);
+    assert_int_equal(scan(true), hints_left);
 }
 
 /* Damage. */
@@ -431,14 +442,14 @@ static void damage_in_a_run_uncovers_no_older_value_and_the_rest_is_salvaged(voi
     unsigned kept = 0;
 
     (void)state;
-    open_store(PROTOCOL_SORTED_RUNS);
+    open_store();
     put_keys(0, KEYS, 0);
     put_keys(0, KEYS / 10, MARKED);
     close_without_journal();
     damage_victim();
     assert_int_equal(scrub(), -ERR_CORRUPT);
     assert_in_range(scan_offline(-ERR_CORRUPT), KEYS * 9 / 10, KEYS - 1);
-    open_store(PROTOCOL_SORTED_RUNS);
+    open_store();
     assert_int_equal(kit_get(store, names[VICTIM]), -ERR_CORRUPT);
     settle(start_ms);
     assert_int_equal(store->stats.quarantined_vnodes, 1);
@@ -454,11 +465,13 @@ static void damage_in_a_run_uncovers_no_older_value_and_the_rest_is_salvaged(voi
 static void the_conversion_drops_a_damaged_row_and_no_other(void **state)
 {
     (void)state;
-    open_store(PROTOCOL_SORTED_RUNS - 1);
+    conf.btree_bytes = UINT64_MAX;
+    open_store();
     put_keys(0, KEYS, MARKED);
     close_without_journal();
     damage_victim();
-    open_store(PROTOCOL_SORTED_RUNS);
+    conf.btree_bytes = 1;
+    open_store();
     put_keys(KEYS / 2, KEYS, MARKED);
     assert_true(runs_of(LMDB_DATA).complete);
     assert_int_equal(store->stats.new_vnode_ids, 1);
@@ -474,7 +487,7 @@ static void the_conversion_drops_a_damaged_row_and_no_other(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(a_file_converts_once_it_is_large_and_all_nodes_can_read_it),
+        TEST(a_file_converts_once_it_is_large),
         TEST(a_marked_file_without_runs_is_damaged),
         TEST(all_tables_follow_a_model_before_during_and_after_the_conversion),
         TEST(a_write_that_changes_every_table_costs_less_than_a_page),

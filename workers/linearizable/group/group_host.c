@@ -770,10 +770,6 @@ void group_host_view(struct worker *w)
     group_host_publish(w);
     group_report_view(&h->report);
     group_store_set_shards(h->store, w->view.shards);
-    group_store_allow_scrub_file(h->store, ring_protocol(&w->view) >= PROTOCOL_SCRUB_PLACE);
-    group_store_allow_runs(h->store, ring_protocol(&w->view) >= PROTOCOL_SORTED_RUNS);
-    group_store_allow_packing(h->store, ring_protocol(&w->view) >= PROTOCOL_PACKED_VALUES);
-    group_store_allow_shared_log(h->store, ring_protocol(&w->view) >= PROTOCOL_SHARED_LOG);
     group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);
 }
