@@ -79,7 +79,7 @@ void data_cmd_object(struct data_call *call)
     else if (data_call_is(subcommand, "freq"))
         data_call_error(call, RDB_NO_FREQUENCY);
     else if (data_call_is(subcommand, "idletime"))
-        data_call_error(call, RDB_NO_IDLE_TIME);
+        (call->txn->in_script ? data_call_unsupported : data_call_error)(call, RDB_NO_IDLE_TIME);
     else if (data_call_is(subcommand, "encoding"))
         resp_text(call->reply, encoding_of(&c));
     else
@@ -258,6 +258,7 @@ static void restore_value(struct data_call *call, struct data_key *key, const st
     struct collection c;
     struct stream s;
 
+    data_key_note_removal(txn, key);
     if ((expiry_ms != 0 && expiry_ms <= (int64_t)data_key_expiry_time(txn)) ||
         (value->has_expiries && value->items.len == 0)) {
         if (key->stored) {

@@ -110,6 +110,7 @@ def their_own_additions_do_not_make_a_removal_succeed() -> None:
     with cluster.redis(fallbacks[0]) as r:
         equal(r("ZADD", key, 1, "new"), 1)
         expect_refusals(r, [*removals(key), ("ZREM", key, "new")], ("ZADD", key, 1, "new"))
+        assert is_refusal(r.pipeline([("RESTORE", key, 0, r("DUMP", key), "REPLACE")])[0])
         text = "{key}text"
         equal(r("SET", text, "a"), "OK")
         expect_refusals(r, [("DEL", text), ("GETDEL", text), ("EXPIRE", text, -1)], ("SET", text, "b"))
