@@ -16,15 +16,26 @@ static int refuse_change(lua_State *lua)
     return luaL_error(lua, "Attempt to modify a readonly table");
 }
 
-static int refuse_global(lua_State *lua)
+/* An __index that notes the names which only Redis has. Lua's errors quote them. */
+static int note_missing(lua_State *lua)
 {
-    static const char *const in_redis[] = {"coroutine", "getfenv", "load", "loadstring", "setfenv"};
-    const char *name = lua_isstring(lua, 2) ? lua_tostring(lua, 2) : "?";
+    static const char *const in_redis[] = {"'coroutine'", "'dump'",   "'foreachi'",
+                                           "'getfenv'",   "'load'",   "'loadstring'",
+                                           "'new'",       "'setfenv'"};
+    const char *name =
+        lua_pushfstring(lua, "'%s'", lua_isstring(lua, 2) ? lua_tostring(lua, 2) : "?");
 
     for (size_t i = 0; i < sizeof in_redis / sizeof *in_redis; i++)
         if (strcmp(name, in_redis[i]) == 0)
             script_vm_of(lua)->unsupported = in_redis[i];
-    return luaL_error(lua, "Script attempted to access nonexistent global variable '%s'", name);
+    return 0;
+}
+
+static int refuse_global(lua_State *lua)
+{
+    note_missing(lua);
+    return luaL_error(lua, "Script attempted to access nonexistent global variable %s",
+                      lua_tostring(lua, -1));
 }
 
 /* Replace the table on top by its read-only view. `shown` is the index of what getmetatable() returns. */
@@ -44,17 +55,17 @@ static void protect(lua_State *lua, int shown)
     lua_remove(lua, -2);
 }
 
-static void refuse_missing_fields(lua_State *lua)
+static void on_missing_fields(lua_State *lua, lua_CFunction handler)
 {
     lua_newtable(lua);
-    lua_pushcfunction(lua, refuse_global);
+    lua_pushcfunction(lua, handler);
     lua_setfield(lua, -2, "__index");
     lua_setmetatable(lua, -2);
 }
 
 void script_sandbox_seal(lua_State *lua)
 {
-    refuse_missing_fields(lua);
+    on_missing_fields(lua, refuse_global);
     protect(lua, 0);
 }
 
@@ -370,6 +381,12 @@ static void open_all(lua_State *lua)
         lua_setfield(lua, -2, changes[i].name);
         lua_pop(lua, 1);
     }
+    for (const char *const *name = (const char *[]){"cjson", "string", "table", NULL};
+         *name != NULL; name++) {
+        lua_getglobal(lua, *name);
+        on_missing_fields(lua, note_missing);
+        lua_pop(lua, 1);
+    }
     lua_getglobal(lua, "next");
     lua_pushcclosure(lua, pairs_through_view, 1);
     lua_setglobal(lua, "pairs");
@@ -402,7 +419,7 @@ void script_sandbox_open(lua_State *lua)
     lua_getglobal(lua, "_G");
     vm->sandbox = luaL_ref(lua, LUA_REGISTRYINDEX);
     lua_pushvalue(lua, LUA_GLOBALSINDEX);
-    refuse_missing_fields(lua);
+    on_missing_fields(lua, refuse_global);
     vm->globals = luaL_ref(lua, LUA_REGISTRYINDEX);
     lua_settop(lua, shown - 1);
 }

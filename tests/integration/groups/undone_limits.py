@@ -13,7 +13,8 @@ LIMITS = {
 UNSUPPORTED = {
     "redis.call('json.get', KEYS[2])": "Unknown Redis command", "redis.call('select', 0)": "another database",
     "redis.call('copy', KEYS[1], KEYS[2], 'db', 0)": "another database", "redis.call('flushdb')": "disabled",
-    "loadstring('')": "nonexistent global"}
+    "loadstring('')": "nonexistent global", "cjson.new()": "'new'", "string.dump(type)": "'dump'",
+    "redis.call('object', 'idletime', KEYS[1])": "idle times"}
 
 
 def databases() -> list[Redis]:
