@@ -11,6 +11,8 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <libgen.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/file.h>
 #include <sys/stat.h>
@@ -31,7 +33,7 @@ enum {
 };
 
 static struct {
-    ino_t node[NODE_FILES], workers[LIMIT_WORKERS][WORKER_FILES]; /* 0: not seen yet */
+    ino_t local, node[NODE_FILES], workers[LIMIT_WORKERS][WORKER_FILES]; /* 0: not seen yet */
     bool has_logged;
 } seen;
 
@@ -66,7 +68,9 @@ static bool find_lost(const struct node *n, char path[FILE_PATH])
             if (is_lost(path, false, &seen.workers[p->index][i]))
                 return true;
         }
-    return false;
+    /* The clients' socket can return only if its folder is there. */
+    snprintf(path, FILE_PATH, "%s", n->listeners.local_path);
+    return path[0] != 0 && is_lost(path, false, &seen.local) && file_exists(dirname(strdupa(path)));
 }
 
 /* Without its data directory, a restarted node would serve an empty database. The running processes still have their files open. */

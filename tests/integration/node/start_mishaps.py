@@ -5,13 +5,15 @@ import shutil
 import signal
 import socket
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 from lib import BUILD, ROOT, Cluster, case, equal, eventually, finish, kill, skip
 
-cluster = Cluster(2, 2, ["partitions=8", "databases=2"])
+SOCKETS = tempfile.TemporaryDirectory()
+cluster = Cluster(2, 2, ["partitions=8", "databases=2", f"unixsocket={SOCKETS.name}/{{k}}"])
 RUN = Path(cluster.run_dir(1))
 
 
@@ -56,6 +58,12 @@ def a_cleaner_of_tmp_spares_a_running_node() -> None:
 @case
 def a_node_recreates_a_deleted_file() -> None:
     check_survives((RUN / "effective.conf").unlink)
+
+
+@case
+def a_node_recreates_the_socket_of_its_clients() -> None:
+    check_survives(Path(SOCKETS.name, "1").unlink)
+    equal(subprocess.check_output(["redis-cli", "-s", f"{SOCKETS.name}/1", "SCARD", "set"]), b"2\n")
 
 
 @case
