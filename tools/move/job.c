@@ -732,6 +732,7 @@ int job_end_imports(struct job *job, uint32_t databases)
     struct copy *c = &job->copy;
 
     c->retry_us = COPY_RETRY_US;
+    c->progress.quiet = true;
     if (succeeded(job, &c->target, server_open(&c->target)))
         exclusion_end_all(c, databases);
     disconnect(job);

@@ -148,9 +148,10 @@ def abort_stops_a_restore_that_still_runs():
         with running("restore", BACKUP, "--db", number, "--replace", "--rate", "50kb") as process:
             eventually("it loads", lambda: "LOADING" in str(reply(1, number, "GET", "key:1")) and (
                 number > 0 or reply(1, 0, "CW.RESTORE", "GET", "clockwise:restore-in-progress")))
+            tool(0, ["import", "--end"], "no import is unfinished")
             tool(0, ["restore", "--abort", "--replace"], f"database {number}: the restore is aborted")
             cluster.retry(1, number, "SET", "key:399", "mine")
-            outcome(process, 1, "cancelled")
+            outcome(process, 1, "cancelled", "clients may be writing")
         equal([cluster.retry(1, number, "KEYS", "*"), cluster.retry(1, number, "GET", "key:399")],
               [[b"key:399"], b"mine"])
 

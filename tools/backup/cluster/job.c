@@ -49,11 +49,18 @@ __attribute__((format(printf, 3, 0))) static void print(struct job *job, const c
 
 bool job_fail(struct job *job, const char *format, ...)
 {
+    char start[256];
     va_list arguments;
 
     va_start(arguments, format);
     print(job, "", format, arguments);
     va_end(arguments);
+    /* A server's error has the same words. */
+    va_start(arguments, format);
+    vsnprintf(start, sizeof start, format, arguments);
+    va_end(arguments);
+    if (strstr(start, JOB_CANCELLED) != NULL)
+        job->is_cancelled = true;
     return false;
 }
 

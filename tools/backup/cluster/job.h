@@ -55,7 +55,8 @@ struct job {
     uint32_t timeout_ms;         /* for a reply on a new connection; 0: the default */
     uint64_t store_retry_for_us; /* 0 without --retry-for */
     bool quiet, verify, allow_partial, replace;
-    uint32_t only; /* a bit for each database of --db; 0: all */
+    _Atomic bool is_cancelled; /* it has failed with JOB_CANCELLED */
+    uint32_t only;             /* a bit for each database of --db; 0: all */
     struct throttle throttle;
     _Atomic uint64_t interval_us; /* of --follow, for scan_throttle.h; 0 after a signal */
     struct progress progress;

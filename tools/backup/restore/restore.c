@@ -452,6 +452,9 @@ static bool finish_users(bool others_restored)
 static bool fail_unfinished(void)
 {
     point_hold_close(&recovery.hold, true);
+    if (job.is_cancelled)
+        return job_fail(&job, "clients may be writing to that database again; clockwise health "
+                              "names those whose restore is unfinished");
     return job_fail(
         &job, "the restore is unfinished: run the same command again, or end it with --abort");
 }

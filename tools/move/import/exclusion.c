@@ -90,6 +90,15 @@ void exclusion_end(struct exclusion *e, struct copy *c)
     e->gate.token = 0;
 }
 
+/* A restore has then ended any import. */
+static bool is_being_restored(struct server *s)
+{
+    const struct reply *reply;
+
+    return pipeline_call(&s->pipe, &reply, "CW.IMPORT", "STATUS", NULL) == 0 &&
+           reply_is_error(reply, "LOADING");
+}
+
 void exclusion_end_all(struct copy *c, uint32_t databases)
 {
     const struct gate_request gate = {"CW.IMPORT", 0, databases};
@@ -104,7 +113,7 @@ void exclusion_end_all(struct copy *c, uint32_t databases)
         if (!(databases >> database & 1))
             continue;
         rc = server_open(&w.server);
-        if (rc == 0 && !w.server.available)
+        if (rc == 0 && !w.server.available && !is_being_restored(&w.server))
             has_ended |= writer_end_any(&w);
         else if (rc != 0 && strstr(w.server.pipe.client.why, "out of range") == NULL)
             copy_fail(c, COPY_STOP, "%s: %s", w.server.pipe.address, w.server.pipe.client.why);
