@@ -4,6 +4,7 @@
 # Each line of bugs.txt has a simulator, a bug, a seed that finds it, and the checker that must fail: an extended
 # regular expression for its message. A change of the code can change what a seed does, so the search goes on
 # from there: first with other events in the same configuration, and then with the following seeds.
+# A seed such as outage:3 belongs to that scene of scenes.c.
 # With "pin", the seeds that it ends at are written to bugs.txt. The checkers stay as they are.
 #
 # usage: tests/group/bugs.sh [BUILD [pin]]
@@ -29,7 +30,9 @@ search() { # CHECKER COMMAND...
     found=$(find_bug "$wanted" "$first" $((first + most_seeds)) "$@")
 }
 
-while read -r program bug first checker; do
+while read -r program bug pin checker; do
+    first=${pin#*:}
+    scene=${pin%"$first"}
     case $program.$bug in
     sim.GROUP_FOLLOWER_*) options="--followers --until-failure" ;;
     sim.GROUP_SHARD_*) options="--shards --until-failure" ;;
@@ -40,6 +43,7 @@ while read -r program bug first checker; do
     raft-sim.LAG_*) options=--slow ;;
     *) options= ;;
     esac
+    options="$options${scene:+ --scene ${scene%:}}"
     # shellcheck disable=SC2086
     if search "$checker" "$build/$program" $options --bug "$bug"; then
         "$build/$program" $options --seeds "$found" >/dev/null 2>&1 && first=$found
@@ -47,7 +51,7 @@ while read -r program bug first checker; do
     else
         note 1 "$program misses $bug: $found"
     fi
-    pinned="$pinned$program $bug $first $checker
+    pinned="$pinned$program $bug $scene$first $checker
 "
 done <"$list"
 

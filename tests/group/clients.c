@@ -268,6 +268,30 @@ void clients_flood(struct worker *w, uint32_t group)
     worker_leave(w);
 }
 
+void clients_connect(uint32_t client, struct worker *w, uint32_t group)
+{
+    ASSERT(!world.clients_run && clients[client].pending == 0);
+    clients[client] = (struct client){.worker = w, .connection = ++connections, .database = group};
+}
+
+void clients_send(uint32_t client, enum command_kind kind, bool script)
+{
+    struct client *c = &clients[client];
+    struct op *op = history_draft();
+
+    op->kind = DATA_REQUEST_COMMAND;
+    op->writes = kind != COMMAND_GET;
+    op->commands[op->count++] = (struct command){kind, .value = make_value(op, kind)};
+    worker_enter(c->worker);
+    submit_as(c, op, script);
+    worker_leave(c->worker);
+}
+
+uint32_t clients_pending(uint32_t client)
+{
+    return clients[client].pending;
+}
+
 static enum outcome outcome_of(const struct op *op, int status, struct slice reply)
 {
     if (world.ran_short && (status == -ERR_NOMEM || status == -ERR_DISKFULL ||

@@ -53,6 +53,7 @@ void changes_check(void);
 void streams_step(void);
 void streams_check(void);
 void streams_drill(const struct node *leader);
+void streams_drill_readers(void);
 
 /* renewals.c. It needs a healthy cluster. */
 void renewals_drill(void);

@@ -467,6 +467,16 @@ uint32_t faults_choose(void)
     return chosen | 1u << below(AIMED_KINDS);
 }
 
+uint32_t faults_named(const char *name)
+{
+    uint32_t bits = 0;
+
+    for (uint32_t kind = 0; kind < KINDS; kind++)
+        bits |= (uint32_t)(strcmp(kinds[kind].name, name) == 0) << kind;
+    ASSERT(bits != 0);
+    return bits;
+}
+
 static void inject(uint32_t among, struct worker *w)
 {
     uint32_t kind = below(among);

@@ -3,6 +3,7 @@
 #include "tests/group/group_sim.h"
 
 #include "tests/group/archives/archives.h"
+#include "tests/group/scenes.h"
 #include "tests/group/world.h"
 #include "tests/raft/timeline.h"
 
@@ -14,9 +15,11 @@
 #define SHARDS_PERIOD 17
 #define SHARDS_SEEDS  4
 
+static const struct scene *scene; /* NULL: the run is a full one */
+
 static bool has_tracking(void)
 {
-    return world.seed % 9 == 3 && world.shard_bits == 0;
+    return world.seed % 9 == 3 && world.shard_bits == 0 && scene == NULL;
 }
 
 static struct node *leaving;
@@ -268,6 +271,10 @@ static void create(uint64_t whole_seed, bool sharded, bool placed, bool log)
         sharded_run_choose();
     if (world.followers)
         follower_run_choose();
+    if (scene != NULL) {
+        nodes = (uint32_t)max_u64(nodes, 3);
+        scenes_choose(scene);
+    }
     LOG("groups: %u nodes, N %u, %u groups, timeout %u ms, sessions %u, batch %u bytes", nodes,
         p->replicas, world.group_count, p->timeout_ms, p->sessions, p->batch_bytes);
     FOR_NODES (n) {
@@ -316,6 +323,12 @@ void group_sim_use_protocol(uint8_t protocol)
 void group_sim_use_archives(void)
 {
     world.archives = world.splits = true;
+}
+
+bool group_sim_use_scene(const char *name)
+{
+    scene = scenes_find(name);
+    return scene != NULL;
 }
 
 static void destroy(void)
@@ -396,8 +409,16 @@ uint64_t group_sim_run(uint64_t whole_seed, bool sharded, bool placed, bool log)
 
     sharded |=
         world.splits || (seed % SHARDS_PERIOD < SHARDS_SEEDS && seed % MANY_GROUPS_EVERY != 0);
+    if (scene != NULL) {
+        sharded = scene->needs & SCENE_SHARDS;
+        placed = scene->needs & SCENE_DATACENTERS;
+        world.followers = scene->needs & SCENE_FOLLOWERS;
+        world.archives = world.splits = scene->needs & SCENE_ARCHIVES;
+    }
     create(whole_seed, sharded, placed, log);
-    if (world.followers)
+    if (scene != NULL)
+        scene->play();
+    else if (world.followers)
         follower_run();
     else if (world.archives)
         archive_run();
@@ -407,7 +428,7 @@ uint64_t group_sim_run(uint64_t whole_seed, bool sharded, bool placed, bool log)
         run_placed();
     else
         run_unsharded(seed);
-    if (placed && !world.followers && !world.archives)
+    if (placed && !world.followers && !world.archives && scene == NULL)
         failover_drill();
     destroy();
     if (world_allocations() != allocations)

@@ -11,6 +11,8 @@ void group_sim_use_followers(void);
 void group_sim_use_splits(void);
 /* Later runs make incremental backups of a database that is split. */
 void group_sim_use_archives(void);
+/* Later runs play only this scene of scenes.c. Returns false if there is none of that name. */
+bool group_sim_use_scene(const char *name);
 /* In later runs the nodes speak at most this version. 0: the newest. */
 void group_sim_use_protocol(uint8_t protocol);
 

@@ -45,6 +45,8 @@ static inline uint32_t all_shards(void)
 void sharded_run_heal(void);
 /* `strike` loses a majority and recovers it. It returns the shards that must keep their keys, as bits. */
 void sharded_run_endure_disaster(uint32_t (*strike)(void));
+/* Such a strike: shard 0 loses all its replicas, and its next leader knows of no other shard. */
+uint32_t sharded_run_forget_shards(void);
 
 /* splits/split_run.c. It leaves the cluster healthy, and the clients paused. */
 void split_run(void);
@@ -58,9 +60,11 @@ void typed_split_run(void);
 /* splits/split_pace.c: the next split gets small pages, lost ones, or a late trim. */
 void split_pace_choose(void);
 
-/* splits/split_scenes.c. The first comes before any split and any client. The second splits while the clients are paused. */
+/* splits/split_scenes.c. The first comes before any split and any client. The others split while the clients are paused. */
 void split_scenes_outlive_an_attempt(void);
 void split_scenes_carry_over(void);
+void split_scenes_rename(void);
+void split_scenes_straddle(void);
 
 /* splits/split_rows.c. The clients are paused. */
 /* Wait until no split is left, and the rows of each shard's leader are what its state row says. */
@@ -162,8 +166,10 @@ void sharded_fields_play(void);
 /* sharded_room.c */
 void sharded_room_play(void);
 
-/* sharded_scenes.c */
+/* sharded_scenes.c. The first plays one race and the drill of fairness, if the profile allows them. */
 void sharded_scenes_play(void);
+void sharded_scenes_play_races(void);
+void sharded_scenes_play_fairness(void);
 /* It deletes its keys one by one, so that any elements without a key stay. */
 void sharded_scenes_move_a_large_value(void);
 

@@ -243,12 +243,12 @@ static void forget_the_shards(void)
     world_run(QUIET_MS);
 }
 
-static uint32_t lose_shards(void)
+static uint32_t lose_shards_with(bool clients_run)
 {
     uint32_t eras[GROUPS], spared = 0;
 
     memcpy(eras, world.era, sizeof eras);
-    world.clients_run = chance(70);
+    world.clients_run = clients_run;
     if (world.clients_run)
         disaster_lose_majority(chance(50) ? world.group_count : world_any_shard());
     else
@@ -256,6 +256,16 @@ static uint32_t lose_shards(void)
     FOR_SHARDS (g)
         spared |= (uint32_t)(eras[g] == world.era[g]) << group_shard(group_id(g));
     return spared;
+}
+
+static uint32_t lose_shards(void)
+{
+    return lose_shards_with(chance(70));
+}
+
+uint32_t sharded_run_forget_shards(void)
+{
+    return lose_shards_with(false);
 }
 
 /* A forced recovery may lose writes and leave transactions half applied, so no history spans it. But the shards that

@@ -260,25 +260,44 @@ void sharded_scenes_move_a_large_value(void)
         direct_request(GROUP_WRITE | GROUP_FREES, "DEL", names[i], "");
 }
 
+static void (*const races[])(void) = {queue_behind_a_waiting_transaction,
+                                      keep_the_age_after_a_wound,
+                                      serve_a_line_of_waiters,
+                                      wake_a_waiter_whose_destination_is_locked,
+                                      persist_a_key_that_expires_under_its_lock,
+                                      apply_after_a_limit_is_lowered,
+                                      resolve_before_the_commit,
+                                      lose_the_commit_record,
+                                      stay_in_doubt_without_the_primary};
+
+#define RACES (sizeof races / sizeof *races)
+
+static void play_race(size_t number)
+{
+    races[number]();
+    set_sync_ms(0);
+    direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
+}
+
+void sharded_scenes_play_races(void)
+{
+    for (size_t i = 0, first = below(RACES); i < RACES; i++)
+        play_race((first + i) % RACES);
+}
+
+void sharded_scenes_play_fairness(void)
+{
+    fairness_play(prepare_worker());
+}
+
 void sharded_scenes_play(void)
 {
-    static void (*const scenes[])(void) = {queue_behind_a_waiting_transaction,
-                                           keep_the_age_after_a_wound,
-                                           serve_a_line_of_waiters,
-                                           wake_a_waiter_whose_destination_is_locked,
-                                           persist_a_key_that_expires_under_its_lock,
-                                           apply_after_a_limit_is_lowered,
-                                           resolve_before_the_commit,
-                                           lose_the_commit_record,
-                                           stay_in_doubt_without_the_primary};
     const struct profile *p = &world.profile;
 
     /* Tiny bounds would change the timing, or the outcomes. */
     if (p->sessions > 0 || p->batch_bytes == 1 || p->slice_bytes > 0 || p->budget_bytes > 0 ||
         p->coordinator_bytes > 0)
         return;
-    scenes[below(sizeof scenes / sizeof *scenes)]();
-    set_sync_ms(0);
-    direct_request(GROUP_WRITE | GROUP_FREES, "FLUSHDB", "", "");
-    fairness_play(prepare_worker());
+    play_race(below(RACES));
+    sharded_scenes_play_fairness();
 }

@@ -155,3 +155,17 @@ void streams_drill(const struct node *leader)
         (sequence_in(consumers[0]) != 0 && sequence_in(consumers[1]) != 0))
         world_fail("no lost wake-up: a consumer group has not got its entry");
 }
+
+/* A reader that waits for a distant entry comes first, and must not hide the reader behind it. */
+void streams_drill_readers(void)
+{
+    coordination_request(GROUP_WRITE, "XADD v 1-0 f v");
+    coordination_request(GROUP_WATCHES | GROUP_BLOCKS, "XREAD BLOCK 0 STREAMS v 1-1000");
+    const struct request *reader =
+        coordination_request(GROUP_WATCHES | GROUP_BLOCKS, "XREAD BLOCK 0 STREAMS v $");
+    const struct request *add = coordination_request(GROUP_WRITE, "XADD v 1-1 f v");
+
+    world_run(5 * (uint64_t)ELECTION_MS);
+    if (sequence_in(reader) != 1)
+        world_fail("no entry is missed: XREAD $ has not got the entry of %lu", add->sent_ms);
+}

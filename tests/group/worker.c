@@ -86,8 +86,10 @@ static void host_send(void *context, uint16_t member, uint16_t worker, struct sl
         (message.data[0] == GROUP_MSG_TIMED_PONG || message.data[0] == GROUP_MSG_TIME))
         return;
     if (w->loses_answer && message.data[0] == GROUP_MSG_ANSWER) {
-        w->loses_answer = false;
-        return;
+        w->loses_answer = w->spared_answers > 0;
+        if (!w->loses_answer)
+            return;
+        w->spared_answers--;
     }
     if (w->loses_raft && group_msg_is_raft(message))
         return;

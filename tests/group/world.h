@@ -53,6 +53,7 @@ struct worker {
     uint32_t spins;                 /* turns in a row that left work */
     uint32_t last_answered[GROUPS]; /* not counting reads that may pass others */
     bool loses_answer;              /* the network loses its next one to a forwarder */
+    uint32_t spared_answers;        /* but so many arrive before that */
     bool loses_raft;                /* the network loses its messages to other replicas */
     bool deferring;                 /* row reads may miss */
     uint32_t warm_reads;            /* so many more do not */
@@ -382,10 +383,15 @@ void datacenters_start_faults(void);
 void placement_check_wishes(void);
 /* Some of the drills. It needs a healthy cluster, and leaves the clients paused. */
 void placement_drill(void);
+/* Single drills. The groups are where they should be, and the clients are paused. */
+void placement_drill_moves(void);
+void placement_drill_hiccup(void);
 
 /* placement/failover.c. The drill needs a healthy cluster, and no other checker may follow it. */
 #define FAILOVER_TOKEN ((uint64_t)1 << 52)
 void failover_drill(void);
+/* Only its last part, in which the home restarts and a standby dies. */
+void failover_drill_outage(void);
 void failover_reply(const struct worker *w, uint64_t token, int status, struct slice reply);
 /* A worker sets this replica aside as superseded. */
 void failover_keep(uint32_t group, const struct memory_disk *disk);
@@ -400,6 +406,10 @@ void clients_run_script(struct worker *w, uint32_t group);
 /* More requests, and more bytes of replies, than a session may have in flight. */
 void clients_flood(struct worker *w, uint32_t group);
 bool clients_idle(void);
+/* While the clients are paused: give one a new connection, and have it send a command for the first key. */
+void clients_connect(uint32_t client, struct worker *w, uint32_t group);
+void clients_send(uint32_t client, enum command_kind kind, bool script);
+uint32_t clients_pending(uint32_t client);
 
 /* queues.c. Its tokens have this bit, and its requests have the tag 0. */
 #define QUEUES_TOKEN ((uint64_t)1 << 32)
@@ -492,6 +502,8 @@ void degraded_drill(uint32_t group);
 
 /* faults.c */
 uint32_t faults_choose(void);
+/* The bits of profile.faults for the kinds with this name. */
+uint32_t faults_named(const char *name);
 void faults_start(void);
 /* Perhaps hit this worker in a moment. */
 void faults_aim(struct worker *w);

@@ -15,6 +15,7 @@ static const char usage[] =
     "  --seeds A-B   the seeds to run, or a single one (default 1-200)\n"
     "  --protocol N  behave as in this version of core/protocol.h (default: the newest)\n"
     "  --slow        instead of faults, give one member a slow link under a steady load\n"
+    "  --scene NAME  instead of faults, play one drill that run_use_scene() names\n"
     "  --trace       print the events of each run\n"
     "  --bug NAME    inject a bug from core/planted_raft.def, and stop at the first failure\n"
     "  --list-bugs   print the bugs' names and descriptions\n"
@@ -52,15 +53,17 @@ static bool choose_bug(const char *name)
     return sim_bug != BUG_NONE;
 }
 
-static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracing)
+static int run_seeds(uint64_t first, uint64_t last, const char *bug, const char *scene,
+                     bool tracing)
 {
-    static char command[128];
+    static char command[192];
     uint64_t passed = 0, failed = 0, hash = 0;
 
     check_set_panic(-1, command);
     for (uint64_t seed = first; seed <= last && !(failed > 0 && bug != NULL); seed++) {
-        snprintf(command, sizeof command, "raft-sim --seeds %lu%s%s%s --protocol %d --trace", seed,
-                 world.slow ? " --slow" : "", bug ? " --bug " : "", bug ? bug : "", world.protocol);
+        snprintf(command, sizeof command, "raft-sim --seeds %lu%s%s%s%s%s --protocol %d --trace",
+                 seed, world.slow ? " --slow" : "", scene ? " --scene " : "", scene ? scene : "",
+                 bug ? " --bug " : "", bug ? bug : "", world.protocol);
         if (run_seed(seed, tracing)) {
             passed++;
         } else {
@@ -84,13 +87,18 @@ static int run_seeds(uint64_t first, uint64_t last, const char *bug, bool tracin
 int main(int argc, char **argv)
 {
     static const struct option options[] = {
-        {"seeds", required_argument, NULL, 's'}, {"slow", no_argument, NULL, 'w'},
-        {"trace", no_argument, NULL, 't'},       {"bug", required_argument, NULL, 'b'},
-        {"list-bugs", no_argument, NULL, 'l'},   {"protocol", required_argument, NULL, 'v'},
-        {"help", no_argument, NULL, 'h'},        {0},
+        {"seeds", required_argument, NULL, 's'},
+        {"slow", no_argument, NULL, 'w'},
+        {"trace", no_argument, NULL, 't'},
+        {"bug", required_argument, NULL, 'b'},
+        {"list-bugs", no_argument, NULL, 'l'},
+        {"protocol", required_argument, NULL, 'v'},
+        {"scene", required_argument, NULL, 'n'},
+        {"help", no_argument, NULL, 'h'},
+        {0},
     };
     uint64_t first = 1, last = 200;
-    const char *bug = NULL;
+    const char *bug = NULL, *scene = NULL;
     bool tracing = false;
 
     world.protocol = PROTOCOL_NEWEST;
@@ -112,6 +120,11 @@ int main(int argc, char **argv)
         case 'w':
             world.slow = true;
             break;
+        case 'n':
+            if (run_use_scene(scene = optarg))
+                break;
+            fprintf(stderr, "raft-sim: there is no scene named '%s'\n", optarg);
+            return 2;
         case 't':
             tracing = true;
             break;
@@ -133,5 +146,5 @@ int main(int argc, char **argv)
         fputs(usage, stderr);
         return 2;
     }
-    return run_seeds(first, last, bug, tracing);
+    return run_seeds(first, last, bug, scene, tracing);
 }

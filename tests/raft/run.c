@@ -435,10 +435,8 @@ static void restart_all(void)
 }
 
 /* An election takes three syncs and three round trips. The limit allows for a split vote. */
-static void drill_slow_election(void)
+static void elect_slowly(uint64_t step_ms)
 {
-    uint64_t step_ms = become_slow();
-
     if (chance(50)) {
         world.clients = true;
         run_for(below(2 * step_ms));
@@ -452,16 +450,26 @@ static void drill_slow_election(void)
         expect_stable_leader(step_ms);
 }
 
-static void drill_slow_move(void)
+static void drill_slow_election(void)
 {
-    uint64_t step_ms = become_slow();
+    elect_slowly(become_slow());
+}
 
+static void move_slowly(uint64_t step_ms)
+{
     world.clients = true;
-    fault_choose_wanted();
     FOR_NODES (n)
         node_take_wanted(n);
     if (!run_until(wanted_members_serve, 60 * step_ms + HEALING_MS))
         fail("progress: slow disks or far nodes prevent a change of members");
+}
+
+static void drill_slow_move(void)
+{
+    uint64_t step_ms = become_slow();
+
+    fault_choose_wanted();
+    move_slowly(step_ms);
 }
 
 static bool no_sync_in_flight(void)
@@ -668,6 +676,90 @@ static void drill_old_era(void)
     }
 }
 
+/* Scenes. Each plays one drill on a new group of at least three voters. */
+
+static void play_far_election(void)
+{
+    world.round_trip_ms = 500 + below(1000);
+    elect_slowly(world.round_trip_ms);
+}
+
+/* The leader has a fast disk and is to leave. The wanted members have slow disks. */
+static void play_slow_successors(void)
+{
+    const struct node *leader = preferred();
+    uint64_t sync_ms = 4000;
+
+    do {
+        fault_choose_wanted();
+        FOR_NODES (n)
+            node_take_wanted(n);
+    } while (node_is_wanted(leader));
+    FOR_NODES (n)
+        n->disk.slow_ms = n != leader && (node_is_wanted(n) || chance(50)) ? sync_ms : 0;
+    move_slowly(sync_ms);
+}
+
+static void send_request(struct node *n)
+{
+    n->requests = 1;
+    node_step(n);
+}
+
+/* The others elect a leader and write, while the old one still gets reads. */
+static void play_deposed_leader(void)
+{
+    struct node *old = preferred();
+
+    fault_isolate(old, true, true);
+    FOR_NODES (n)
+        if (n != old)
+            event_add(EVENT_LINK_DOWN, n->number, 1)->from = old->number;
+    if (!run_until(another_serves, 10 * (uint64_t)ELECTION_MS))
+        fail("progress: a leader that is cut off is not replaced");
+    for (int i = 0; i < 4 * ROWS; i++)
+        FOR_NODES (n)
+            if (n != old && n->raft != NULL && raft_ready(n->raft) == 0)
+                send_request(n);
+    run_for(RETRY_MS);
+    for (int i = 0; i < ROWS; i++)
+        send_request(old);
+    heal();
+}
+
+bool run_use_scene(const char *name)
+{
+    static const struct {
+        const char *name;
+        void (*play)(void);
+    } scenes[] = {{"slow-election", drill_slow_election},
+                  {"far-election", play_far_election},
+                  {"slow-move", drill_slow_move},
+                  {"slow-successors", play_slow_successors},
+                  {"deposed-leader", play_deposed_leader}};
+
+    for (size_t i = 0; i < sizeof scenes / sizeof *scenes; i++)
+        if (strcmp(scenes[i].name, name) == 0)
+            world.scene = scenes[i].play;
+    return world.scene != NULL;
+}
+
+static bool run_scene(void)
+{
+    world.chaos = world.clients = false;
+    /* With a tiny window, a slow member falls ever further behind. */
+    world.profile.batch_bytes = 2048;
+    world.profile.window_bytes = 100000;
+    do
+        fault_choose_wanted();
+    while (world.wanted_count < 3);
+    bootstrap_group();
+    event_add(EVENT_CLIENT, 0, 0);
+    if (heal())
+        world.scene();
+    return !run_failed();
+}
+
 static bool run_slow(uint64_t seed)
 {
     world.chaos = false;
@@ -692,6 +784,8 @@ bool run_seed(uint64_t seed, bool tracing)
     reset(seed, tracing);
     if (world.slow)
         return run_slow(seed);
+    if (world.scene != NULL)
+        return run_scene();
     fault_choose_wanted();
     bootstrap_group();
     event_add(EVENT_CLIENT, 0, 0);

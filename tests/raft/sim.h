@@ -202,6 +202,7 @@ struct world {
     uint32_t initial_count, era_number;
     struct node_id wanted[NODES];
     uint32_t wanted_count;
+    void (*scene)(void); /* not NULL: the run has this drill, and no other fault */
     /* For slow.c. */
     bool slow;
     const struct node *standby;
@@ -242,6 +243,8 @@ static inline struct node *node_of(const struct node_id *id)
 
 /* run.c. Returns false if a checker failed: see world.failure. */
 bool run_seed(uint64_t seed, bool tracing);
+/* Later runs play only this scene. Returns false if there is none of that name. */
+bool run_use_scene(const char *name);
 bool run_failed(void);
 void run_for(uint64_t ms);
 void trace(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -302,7 +302,8 @@ static void usage(FILE *out)
         "--mergeable simulates only counters, hashes, sets and sorted sets in database 0,\n"
         "which otherwise every fourth seed does as well;\n"
         "--datacenters simulates only database 0 in two to four data centres, which otherwise\n"
-        "every fourth seed does as well; --scene runs only one staged fault of these two;\n"
+        "every fourth seed does as well; --scene runs only one staged fault of these two,\n"
+        "or of the groups (tests/group/scenes.c);\n"
         "--ring changes the ring in every run, not in some of them; --repair likewise runs\n"
         "anti-entropy; --early as well, and has writes acknowledged before they are synced, "
         "but for\n"
@@ -407,6 +408,8 @@ int main(int argc, char **argv)
             continue;
         else if (c == 'b')
             inject_bug(&b, optarg, find_bug(optarg));
+        else if (c == 'N' && group_sim_use_scene(b.options.scene = optarg))
+            b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'g' || c == 'S' || c == 'p' || c == 'F' || c == 'P' || c == 'A')
             b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'm' || c == 'x' ||

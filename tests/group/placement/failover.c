@@ -545,13 +545,8 @@ static void outage_drill(void)
     outages_end();
 }
 
-void failover_drill(void)
+static void place_standby(void)
 {
-    if (__builtin_popcount(datacenters_active()) < 2)
-        return;
-    bool can_split = world.shard_bits > 0 && world.shard_bits < SHARD_BITS;
-    enum conduct conduct = can_split && chance(50) ? HOME_SPLITS : below(HOME_SPLITS);
-
     world.errors_forbidden = false;
     world.failing_database = world.shard_bits > 0 ? world.group_count : world_any_group();
     world.fails_over = true;
@@ -562,7 +557,22 @@ void failover_drill(void)
     await(progress_converged, "the standby is not placed");
     insist(direct_worker(), ALL_KEYS, true);
     run(QUIET_MS);
+}
 
+void failover_drill_outage(void)
+{
+    place_standby();
+    outage_drill();
+}
+
+void failover_drill(void)
+{
+    if (__builtin_popcount(datacenters_active()) < 2)
+        return;
+    bool can_split = world.shard_bits > 0 && world.shard_bits < SHARD_BITS;
+    enum conduct conduct = can_split && chance(50) ? HOME_SPLITS : below(HOME_SPLITS);
+
+    place_standby();
     lose_home(conduct);
     regain_home();
     /* A forced recovery at home gives up entries by itself. */

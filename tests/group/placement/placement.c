@@ -211,6 +211,12 @@ static void drill_move(void)
     settle();
 }
 
+void placement_drill_moves(void)
+{
+    drill_move();
+    drill_stalled_move();
+}
+
 /* Cuts. */
 
 /* A client needs a majority on its side of the cut. */
@@ -251,7 +257,7 @@ static void drill_cut(void)
 }
 
 /* Messages between the data centres stop for a moment, as they do after a lost packet. That deposes no leader. */
-static void drill_hiccup(void)
+void placement_drill_hiccup(void)
 {
     uint64_t terms[GROUPS];
     struct group_status s;
@@ -376,8 +382,8 @@ static void check_service(void)
 
 void placement_drill(void)
 {
-    static void (*const drills[])(void) = {drill_move, drill_stalled_move, drill_cut, drill_hiccup,
-                                           drill_preferred_leader};
+    static void (*const drills[])(void) = {drill_move, drill_stalled_move, drill_cut,
+                                           placement_drill_hiccup, drill_preferred_leader};
 
     progress_pause_clients();
     datacenters_finish_leaving();

@@ -188,3 +188,37 @@ void split_scenes_carry_over(void)
     for (uint32_t k = 0; k < TXN_SETS; k++)
         check_watch(watches[k], k, changed >> k & 1);
 }
+
+/* A list with element rows is copied as a foreign key. Just before the switch, it gets a name in a new shard. */
+void split_scenes_rename(void)
+{
+    uint8_t from = TXN_LISTS, to = TXN_LISTS;
+
+    while (to < TXN_STRINGS - 1 && txn_key_shards(1u << to, world.shard_bits) == 1)
+        to++;
+    while (from < TXN_STRINGS - 1 && txn_key_shards(1u << from, world.shard_bits) != 1)
+        from++;
+    txn_clients_run(&(struct txn){.count = 1, .commands = {{TXN_DO_RPUSH, from, from, 3, 0}}});
+    hold_all_switches(true);
+    sharding_repeat();
+    progress_await(switches, "a split does not reach its switch");
+    txn_clients_run(&(struct txn){.count = 1, .commands = {{TXN_DO_RENAME, from, to, 0, 0}}});
+    hold_all_switches(false);
+}
+
+/* The clients rest during a second split. So their workers learn the new map from a view, between two writes of a pipeline. */
+void split_scenes_straddle(void)
+{
+    world.shard_bits = 1;
+    txn_clients_start();
+    sharding_repeat();
+    progress_heal();
+    progress_pause_clients();
+    txn_clients_cancel_all();
+    world.shard_bits = world.final_bits;
+    progress_take_wishes();
+    sharding_repeat();
+    for (uint64_t ms = 0; ms < progress_patience_ms() && !sharding_is_open(); ms++)
+        world_run(1);
+    world.clients_run = true;
+}
