@@ -9,6 +9,11 @@
  * of bytes is wrong. That count starts late, as after an upgrade. */
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/value/data_value.h"
+
+#define stream_consumer_note_attempt note_attempt
+#include "core/linearizable/stream/stream_group.c" /* NOLINT(bugprone-suspicious-include) */
+#undef stream_consumer_note_attempt
+
 #include "tests/unit/kit/data_kit.h"
 
 #include <stdio.h>
@@ -30,6 +35,36 @@ struct driver {
 
 static struct resp_out events;
 static size_t event_count;
+
+static struct {
+    uint32_t argc;
+    const struct slice *argv;
+} current;
+
+/* Does the current command read a consumer's history from this stream? */
+static bool reads_history(struct slice key)
+{
+    uint32_t first = 1;
+
+    if (!slice_is_word(current.argv[0], "xreadgroup"))
+        return false;
+    while (first < current.argc && !slice_is_word(current.argv[first++], "streams"))
+        continue;
+    for (uint32_t i = 0, count = (current.argc - first) / 2; i < count; i++)
+        if (slice_equal(current.argv[first + i], key) &&
+            !slice_equal(current.argv[first + count + i], slice_str(">")))
+            return true;
+    return false;
+}
+
+/* Clockwise, like Redis 7.2, creates a consumer whose attempt gets no entry. Redis 7.0 does not, so the driver leaves that
+ * out. tests/unit/collection/core_stream.c tests it. */
+void stream_consumer_note_attempt(struct stream_group *group, struct slice name);
+void stream_consumer_note_attempt(struct stream_group *group, struct slice name)
+{
+    if (reads_history(group->stream->key.name))
+        note_attempt(group, name);
+}
 
 static void record_event(void *context, uint8_t kind, struct slice subject, struct slice body)
 {
@@ -107,6 +142,8 @@ static void run(struct driver *d, uint32_t argc, const struct slice *argv)
     struct data_txn *txn = database_begin(&d->db);
     bool wants_events = slice_equal(argv[0], slice_str("EVENTS"));
 
+    current.argc = argc;
+    current.argv = argv;
     take_events(wants_events ? &d->reply : NULL);
     if (command != NULL)
         data_execute(txn, command, argc, argv, &d->reply);

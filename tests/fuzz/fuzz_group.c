@@ -527,7 +527,7 @@ static void start(uint8_t first)
         n->replicas[0].disk = new_disk(&stored);
         views[i].shards[DATABASE] = (struct ring_shards){0};
         for (int member = 0; member < NODES; member++)
-            views[i].members[member].protocol = sharded ? PROTOCOL_SHARDS : PROTOCOL_GROUPS;
+            views[i].members[member].protocol = PROTOCOL_NEWEST;
         ASSERT(group_dispatch_open(&n->set, &options, &host, world.now_ms) == 0);
         group_set_view(n->set, &views[i], &walks);
     }

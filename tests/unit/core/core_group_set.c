@@ -1,9 +1,9 @@
 /* A group set with large requests. Its host's clock runs during a request; the simulator's stands still. */
 #include "core/linearizable/group/group_set.h"
 
+#include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
-#include "core/linearizable/group/group_msg.h"
 #include "core/protocol.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */
@@ -24,8 +24,10 @@
 static struct {
     uint64_t now_ms, ahead_ms, random;
     uint64_t queued_heartbeats, flushed_ms, longest_silence_ms;
+    uint64_t slow_until_ms; /* 0: for ever */
     bool opening, replied;
     struct slice expected_reply;
+    struct data_settings settings;
     struct group_disk disk;
     size_t appended_bytes, applied_rows; /* in this turn */
     size_t most_bytes, most_rows;        /* in any turn */
@@ -72,6 +74,8 @@ static void on_flush(void *context)
 static uint64_t on_clock(void *context)
 {
     (void)context;
+    if (host.slow_until_ms != 0 && host.now_ms >= host.slow_until_ms)
+        return host.now_ms;
     return host.now_ms += ELECTION_MS / 10;
 }
 
@@ -122,8 +126,8 @@ static void turn(struct group_set *set, struct memory_disk *disk)
         group_dispatch_wake(set, group_id(1));
 }
 
-/* The only voter of database 1, in a cluster of two nodes that speak this protocol. */
-static struct group_set *start_leader(uint8_t protocol, struct memory_disk **disk)
+/* The only voter of database 1, in a cluster of two nodes. */
+static struct group_set *start_leader(struct memory_disk **disk)
 {
     static struct ring_view view = {.epoch = 1,
                                     .q_bits = 3,
@@ -131,7 +135,8 @@ static struct group_set *start_leader(uint8_t protocol, struct memory_disk **dis
                                     .member_count = 2,
                                     .groups = {.founding = 1, .databases = 2}};
     static struct ring_index index;
-    const struct group_set_options options = {.election_ms = ELECTION_MS, .timeout_ms = 60000};
+    const struct group_set_options options = {
+        .election_ms = ELECTION_MS, .timeout_ms = 60000, .settings = &host.settings};
     const struct group_set_host hooks = {.send = on_send,
                                          .reply = on_reply,
                                          .open = on_open,
@@ -143,8 +148,10 @@ static struct group_set *start_leader(uint8_t protocol, struct memory_disk **dis
     struct group_set *set;
 
     memset(&host, 0, sizeof host);
+    host.settings = DATA_SETTINGS_DEFAULT;
     for (uint8_t i = 0; i < 2; i++)
-        view.members[i] = (struct member){.id.b = {i + 1}, .workers = 1, .protocol = protocol};
+        view.members[i] =
+            (struct member){.id.b = {i + 1}, .workers = 1, .protocol = PROTOCOL_NEWEST};
     for (uint16_t p = 0; p < 8; p++)
         view.owner[p] = view.next[p] = p % 2;
     ring_index_build(&view, view.n, &index);
@@ -178,7 +185,7 @@ static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(v
 {
     static struct slice argv[1 + KEYS];
     struct memory_disk *disk;
-    struct group_set *set = start_leader(PROTOCOL_GROUPS, &disk);
+    struct group_set *set = start_leader(&disk);
 
     (void)state;
     for (size_t i = 0; i <= KEYS; i++)
@@ -187,6 +194,8 @@ static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(v
     uint64_t started_ms = host.flushed_ms = host.now_ms;
 
     host.longest_silence_ms = 0;
+    /* The request lasts longer. The forwarder then reads the clock for each PROGRESS, which is no slow work. */
+    host.slow_until_ms = started_ms + 20 * (uint64_t)ELECTION_MS;
     turn(set, disk);
     assert_true(host.replied);
     assert_true(host.now_ms - started_ms > ELECTION_MS);
@@ -196,11 +205,11 @@ static void a_leader_pings_during_a_request_that_outlasts_the_election_timeout(v
 }
 
 /* Push KEYS elements, and read the list as soon as the push is answered. */
-static void push_many(uint8_t protocol)
+static void push_many(void)
 {
     static struct slice argv[2 + KEYS];
     struct memory_disk *disk;
-    struct group_set *set = start_leader(protocol, &disk);
+    struct group_set *set = start_leader(&disk);
     struct group_status status;
 
     argv[0] = slice_str("rpush");
@@ -223,16 +232,9 @@ static void push_many(uint8_t protocol)
 static void a_turn_logs_and_applies_only_a_slice_of_a_large_request(void **state)
 {
     (void)state;
-    push_many(PROTOCOL_PARTS);
+    push_many();
     assert_in_range(host.most_bytes, 1, 256 << 10);
     assert_in_range(host.most_rows, 1, 600);
-}
-
-static void a_large_request_is_one_entry_while_a_member_cannot_read_fragments(void **state)
-{
-    (void)state;
-    push_many(PROTOCOL_PARTS - 1);
-    assert_true(host.most_rows > KEYS);
 }
 
 static void call(struct group_set *set, struct memory_disk *disk, uint32_t flags, char *command,
@@ -253,7 +255,7 @@ static void call(struct group_set *set, struct memory_disk *disk, uint32_t flags
 static void keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back(void **state)
 {
     struct memory_disk *disk;
-    struct group_set *set = start_leader(PROTOCOL_GROUP_TIME, &disk);
+    struct group_set *set = start_leader(&disk);
     struct group_status status;
     char command[64];
 
@@ -275,41 +277,28 @@ static void keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back(void
     memory_disk_free(disk);
 }
 
-static void the_time_does_not_step_back_while_a_member_would_refuse_that(void **state)
-{
-    struct memory_disk *disk;
-    struct group_set *set = start_leader(PROTOCOL_GROUP_TIME - 1, &disk);
-
-    (void)state;
-    host.ahead_ms = 200000000;
-    call(set, disk, GROUP_WRITE, (char[]){"set lock x ex 100"}, "+OK\r\n");
-    host.ahead_ms = 0;
-    call(set, disk, 0, (char[]){"ttl lock"}, ":100\r\n");
-    group_dispatch_close(set);
-    memory_disk_free(disk);
-}
-
-/* A sweep that is not urgent frees 1 MiB. PROTOCOL_GROUPS has no change stream, which would keep the old values. */
+/* A sweep that is not urgent frees 1 MiB. */
 static void overwritten_values_are_freed_as_fast_as_they_are_written(void **state)
 {
     static const char value[6 << 20];
     const struct slice set_key[] = {slice_str("set"), slice_str("key"),
                                     slice_of(value, sizeof value)};
     struct memory_disk *disk;
-    struct group_set *set = start_leader(PROTOCOL_GROUPS, &disk);
+    struct group_set *set = start_leader(&disk);
 
     (void)state;
+    host.settings.change_retention = 0; /* the stream would keep the old values */
     for (unsigned i = 0; i < 16; i++) {
         submit(set, GROUP_WRITE, 3, set_key, "+OK\r\n");
         for (unsigned turns = 0; !host.replied; turns++) {
             assert_true(turns < 10000);
             turn(set, disk);
         }
-        assert_true(disk->live.rows.count * DATA_CHUNK < 7 * sizeof value);
+        assert_true(disk->live.rows.count * DATA_EXTENT < 7 * sizeof value);
     }
     for (unsigned turns = 0; turns < 1000; turns++)
         turn(set, disk);
-    assert_true(disk->live.rows.count < sizeof value / DATA_CHUNK + 10);
+    assert_true(disk->live.rows.count < sizeof value / DATA_EXTENT + 10);
     group_dispatch_close(set);
     memory_disk_free(disk);
 }
@@ -320,7 +309,7 @@ static void the_timeout_of_a_large_request_starts_when_it_has_been_copied(void *
     const struct slice set_key[] = {slice_str("set"), slice_str("key"),
                                     slice_of(value, sizeof value)};
     struct memory_disk *disk;
-    struct group_set *set = start_leader(PROTOCOL_LARGE, &disk);
+    struct group_set *set = start_leader(&disk);
 
     (void)state;
     host.now_ms += 100000;
@@ -336,7 +325,7 @@ static void the_timeout_of_a_large_request_starts_when_it_has_been_copied(void *
 static void an_empty_request_is_garbage_at_the_end_of_a_message_too(void **state)
 {
     struct memory_disk *disk;
-    struct group_set *set = start_leader(PROTOCOL_GROUPS, &disk);
+    struct group_set *set = start_leader(&disk);
     struct buf requests = {0}, message = {0};
 
     (void)state;
@@ -394,9 +383,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_leader_pings_during_a_request_that_outlasts_the_election_timeout),
         cmocka_unit_test(a_turn_logs_and_applies_only_a_slice_of_a_large_request),
-        cmocka_unit_test(a_large_request_is_one_entry_while_a_member_cannot_read_fragments),
         cmocka_unit_test(keys_that_a_scan_saw_expired_stay_gone_when_the_time_steps_back),
-        cmocka_unit_test(the_time_does_not_step_back_while_a_member_would_refuse_that),
         cmocka_unit_test(overwritten_values_are_freed_as_fast_as_they_are_written),
         cmocka_unit_test(the_timeout_of_a_large_request_starts_when_it_has_been_copied),
         cmocka_unit_test(an_empty_request_is_garbage_at_the_end_of_a_message_too),
