@@ -4,6 +4,7 @@
 #include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
+#include "core/linearizable/group/group_msg.h"
 #include "core/protocol.h"
 
 /* NOLINTBEGIN(bugprone-suspicious-include) */
