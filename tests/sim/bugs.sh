@@ -50,7 +50,7 @@ HORIZON_SKIPS_PEER 20@41 --repair : node .* purges a delete that node .* does no
 LATE_IS_PURGED 20@41 --repair : node .* purges a delete that node .* does not know
 HORIZON_SURVIVES 6 --repair : answers a read without what others have
 DEAD_COMES_BACK 6 --repair : keeps a tombstone|has come back after it was deleted and purged
-AGREED_WITH_SKIPPED 6@38 --repair : node .* agrees with node .*, which does not have what it has
+AGREED_WITH_SKIPPED 6 --repair : node .* agrees with node .*, which does not have what it has
 AGREED_BEFORE_DURABLE 6 --repair : node .* says that it has what anti-entropy brought, and has not
 NO_SECOND_LOOK 40 --repair : anti-entropy brings node .* from node .* what it has had for long
 FOLD_DROPS_LEAF 6@9 --repair : node .* agrees with node .*, which does not have what it has
@@ -106,7 +106,7 @@ READ_FIRST_SKIPPED 6 : returns a deleted value after a restart
 ANY_PRIMARY_COORDINATES 6 : no order of .* concurrent commands on value .* explains their replies
 NO_WRITE_BACK 6 : the key exists after a DEL has replied
 SLOW_PRIMARY_IS_GONE 40 : at node .* misses an acknowledged write although all nodes are up
-FALLBACKS_REMOVE_UNSEEN 6 : DEL succeeds although only fallbacks without the key were reached
+FALLBACKS_PROVE_ABSENCE 6 : DEL succeeds although only fallbacks without the key were reached
 EXPIRED_NOT_DELETED 40 : an extended value has survived its DEL
 DELETE_HIDES_NOTHING 40 : an overwritten value is back after its successor was deleted
 FIRST_QUORUM_SUFFICES 40 : returns a deleted value after a restart
@@ -124,7 +124,7 @@ JOIN_KEEPS_REMOVED 6 : has .*, and its history gives
 JOIN_KEEPS_OLD_TOTAL 6 : has .*, and its history gives
 RESET_IGNORED 40 : has .*, and its history gives
 RESET_DROPS_RUN 6 : has .*, and its history gives
-FOREIGN_RUN_DROPPED 6 : has .*, and its history gives
+FOREIGN_RUN_DROPPED 6@7 : has .*, and its history gives
 JOIN_KEEPS_DROPPED_RUN 6 : has .*, and its history gives
 SET_KEEPS_RUNS 6 : no order of .* requests explains their replies and
 RUN_SHARED 6 : has .*, and its history gives

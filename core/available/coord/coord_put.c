@@ -241,7 +241,8 @@ static int make_nothing(struct coord *c, struct job *job)
 /* Fail a write that removes something if no primary has said what there is to remove. */
 static bool refuse_removal(struct coord *c, struct job *job, bool removes)
 {
-    if (job->heard_primary || !removes || COORD_BUG(FALLBACKS_REMOVE_UNSEEN))
+    if (job->heard_primary || !removes || COORD_BUG(FALLBACKS_REMOVE_UNSEEN) ||
+        COORD_BUG(FALLBACKS_PROVE_ABSENCE))
         return false;
     struct coord_reply refusal = coord_update_refusal(job->put);
 

@@ -135,7 +135,7 @@ static bool is_settled(const struct place *place, const struct rmw *rmw, const s
         return true;
     *reply = COORD_UNPROVEN;
     return !rmw->found && !rmw->heard_primary && put->op != PUT_SET && put->op != PUT_UPDATE &&
-           !COORD_BUG(FALLBACKS_REMOVE_UNSEEN);
+           !COORD_BUG(FALLBACKS_REMOVE_UNSEEN) && !COORD_BUG(FALLBACKS_PROVE_ABSENCE);
 }
 
 /* This worker is the coordinator. Errors as of coord_put_here(). */
