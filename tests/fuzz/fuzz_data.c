@@ -90,7 +90,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         run_line(&db, &rest, &reply);
         db.leader.now_ms += STEP_MS;
         leader.now_ms += STEP_MS;
-        if (done % SWEEP_EVERY == 0)
+        if (done % SWEEP_EVERY == 0 && db.leader.keyspace.leader != NULL)
             sweep(&db);
     }
     data_evict_close(&leader);
