@@ -344,7 +344,6 @@ static const struct scene scenes[] = {
     {"placement-moves", SCENE_DATACENTERS, play_moves, NULL},
     {"hiccup", SCENE_DATACENTERS, play_hiccup, NULL},
     {"sharded-failover", SCENE_DATACENTERS | SCENE_SHARDS, play_failover, NULL},
-    {"failover", SCENE_DATACENTERS, play_failover, NULL},
     {"outage", SCENE_DATACENTERS, play_outage, NULL},
 };
 

@@ -43,7 +43,7 @@ static void on_add(struct request *r)
         highest = (uint64_t)sequence_in(r);
 }
 
-/* A worker sends XREAD as a write while a member is old. Any leader serves both forms. */
+/* A leader serves XREAD both as a watcher and as a write. */
 static uint32_t reader_flags(void)
 {
     return GROUP_BLOCKS | (chance(70) ? GROUP_WATCHES : GROUP_WRITE | GROUP_FREES);
