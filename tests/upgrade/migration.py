@@ -27,7 +27,7 @@ from rolling import Rolling
 
 OLDEST = 9  # PROTOCOL_OLDEST
 # The first protocol with each feature.
-GROUPS, BACKUPS, SHARDS, DATACENTERS, CATALOG, RUNS, ARCHIVES = 3, 3, 6, 6, 7, 7, 8
+GROUPS, BACKUPS, SHARDS, DATACENTERS, CATALOG, RUNS, DEGRADED_NODES, ARCHIVES = 3, 3, 6, 6, 7, 7, 7, 8
 # By protocol: the options, and the data besides the strings of database 0.
 RELEASES = {
     2: ([], []),
@@ -283,7 +283,9 @@ def a_killed_single_node_is_migrated():
 
 @case_if(protocol >= SHARDS)
 def a_prepared_transaction_and_a_split_in_progress_are_completed():
-    nodes = MixedCluster(RELEASE, [*unfinished.OPTIONS, *LIMIT])
+    # The paused workers must not make the release move its leaders.
+    steady = ["avoid_degraded=no"] if protocol >= DEGRADED_NODES else []
+    nodes = MixedCluster(RELEASE, [*unfinished.OPTIONS, *steady, *LIMIT])
     replace_limit_by_hold(nodes)
     unfinished.crash_and_migrate(nodes)
     unfinished.check_transaction(nodes)

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from lib import BUILD, ROOT, Cluster, Redis, equal, eventually
+from lib import BUILD, ROOT, Cluster, NoAnswer, Redis, equal, eventually
 
 NODES = (1, 2, 3)
 WORKERS = 2
@@ -101,9 +101,15 @@ class MixedCluster(Cluster):
         return connection
 
     def dump(self, k, *words):
-        """Only the tool of a node's own build can read its shared memory."""
-        tool = os.path.join(self.build[k], "clockwise-shmdump")
-        return json.loads(subprocess.check_output([tool, self.run_dir(k), "--json", *words], timeout=30))
+        """Only the tool of a node's own build can read its shared memory. The other build's segments remain until the
+        node's processes have replaced them."""
+        def read():
+            done = subprocess.run(line, capture_output=True, timeout=30)
+            if done.returncode != 0:
+                raise NoAnswer(done.stderr)
+            return json.loads(done.stdout)
+        line = [os.path.join(self.build[k], "clockwise-shmdump"), self.run_dir(k), "--json", *words]
+        return eventually(f"node {k}'s segments are readable", read) if k in self.running else read()
 
     def counter(self, k, name):
         return sum(worker["counters"][name] for worker in self.dump(k)["workers"])
