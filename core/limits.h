@@ -57,7 +57,7 @@
 /* One transaction of the data commands (core/linearizable/data/data.h). Beyond these it fails without effect. */
 #define LIMIT_DATA_MEMORY  (1u << 30)  /* default of request_memory */
 #define LIMIT_DATA_ROW     (32u << 20) /* bytes of one row, such as a stream entry */
-#define LIMIT_DATA_EFFECTS (32u << 20) /* bytes of effects, before PROTOCOL_LARGE */
+#define LIMIT_DATA_EFFECTS (32u << 20) /* bytes of effects that one message takes */
 #define LIMIT_DATA_READ                                                                            \
     (64u << 20) /* bytes read, plus steps of pattern matching, in the available database */
 

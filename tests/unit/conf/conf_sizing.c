@@ -227,21 +227,13 @@ static void the_shards_of_a_database_are_spread_over_workers(void **state)
         assert_in_range(count[i / 2][i % 2], 256 / 8 / 2, 256 / 8 * 2);
 }
 
-static void the_first_primary_leads_while_a_member_is_older(void **state)
+static void a_faulty_member_does_not_move_the_preferred_leaders(void **state)
 {
     (void)state;
     found(3, 4, 128);
     assert_int_equal(most_leaders_of_a_worker(), 2);
     v.members[2].state = MEMBER_FAULTY;
     assert_int_equal(most_leaders_of_a_worker(), 2);
-    v.members[2].protocol = PROTOCOL_EVEN_LEADERS - 1;
-    assert_int_equal(most_leaders_of_a_worker(), 4);
-    for (uint32_t group = 1; group < 16; group++) {
-        uint16_t members[LIMIT_REPLICAS];
-
-        group_place_leader_first(&v, &walks, group_id(group), members);
-        assert_memory_equal(members, walks.walk[group].member, 3 * sizeof members[0]);
-    }
 }
 
 int main(void)
@@ -254,7 +246,7 @@ int main(void)
         cmocka_unit_test(a_ring_stays_even_while_it_grows_and_shrinks),
         cmocka_unit_test(leaders_are_spread_over_workers),
         cmocka_unit_test(the_shards_of_a_database_are_spread_over_workers),
-        cmocka_unit_test(the_first_primary_leads_while_a_member_is_older),
+        cmocka_unit_test(a_faulty_member_does_not_move_the_preferred_leaders),
     };
 
     return cmocka_run_group_tests_name("every worker gets work", tests, NULL, NULL);
