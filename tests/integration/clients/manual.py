@@ -56,9 +56,10 @@ def every_link_leads_to_a_file_and_a_heading():
 
 
 @case
-def only_the_upgrade_guide_tells_users_protocol_numbers():
+def only_the_upgrade_guide_and_the_changelog_tell_users_protocol_numbers():
     pages = files("*.md", "docs/*.md", "docs/man/*", "packaging/*.conf*")
-    equal([page for page in pages if re.search(r"(?<!-)\bprotocols?[\s-]\d", read(page), re.I)], ["docs/upgrading.md"])
+    equal([page for page in pages if re.search(r"(?<!-)\bprotocols?[\s-]\d", read(page), re.I)],
+          ["CHANGELOG.md", "docs/upgrading.md"])
 
 
 @case
