@@ -68,7 +68,7 @@ def the_bound_is_a_setting_of_one_database():
         with connect(2, database) as client:
             equal(client("CONFIG", "GET", "max-staleness"), [b"max-staleness", value])
     with connect(2) as client:
-        for value in ("5", "-1s", "1.5s", "25h", "", "soon", "99999999999999999999s"):
+        for value in ("5", "-1s", "0.5ms", "25h", "", "soon", "99999999999999999999s"):
             assert "such as 500ms or 5s" in refusal(client, "CONFIG", "SET", "max-staleness", value), value
     with cluster.redis(2) as client:
         assert "only a linearizable database" in refusal(client, "CONFIG", "SET", "max-staleness", "5s")
