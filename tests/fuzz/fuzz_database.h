@@ -11,8 +11,8 @@
 #define FUZZ_MEMORY (2u << 20)
 #define FUZZ_BYTES  (1u << 20)
 
-/* Run one command, and leave its reply in `reply`. Returns false if that is an error. Only a limit may fail
- * the transaction: any other failure means that a command has damaged the rows. */
+/* Run one command, and leave its reply in `reply`. Returns false if that is an error. Only a limit or an
+ * unsupported argument may fail the transaction: any other failure means that a command has damaged the rows. */
 static inline bool fuzz_execute(struct database *db, uint32_t argc, const struct slice *argv,
                                 struct resp_out *reply)
 {
@@ -28,7 +28,7 @@ static inline bool fuzz_execute(struct database *db, uint32_t argc, const struct
         data_execute(txn, command, argc, argv, reply);
     int rc = database_end(db);
 
-    ASSERT(rc == 0 || rc == -ERR_LIMIT);
+    ASSERT(rc == 0 || rc == -ERR_LIMIT || rc == -ERR_DENIED);
     if (rc != 0 || command == NULL)
         return false;
     ASSERT(buf_len(&reply->buf) > 0);

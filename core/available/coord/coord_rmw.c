@@ -134,8 +134,10 @@ static bool is_settled(const struct place *place, const struct rmw *rmw, const s
     if (rmw->status != 0 && !goes_unread(place, rmw, put))
         return true;
     *reply = COORD_UNPROVEN;
+    if (COORD_BUG(FALLBACKS_PROVE_ABSENCE))
+        return false;
     return !rmw->found && !rmw->heard_primary && put->op != PUT_SET && put->op != PUT_UPDATE &&
-           !COORD_BUG(FALLBACKS_REMOVE_UNSEEN) && !COORD_BUG(FALLBACKS_PROVE_ABSENCE);
+           !COORD_BUG(FALLBACKS_REMOVE_UNSEEN);
 }
 
 /* This worker is the coordinator. Errors as of coord_put_here(). */

@@ -104,8 +104,8 @@ void shard_ingest_sweep(struct group_batch *b, struct data_txn *txn)
     /* The driver is also silent if the old shard has lost its majority. A forced recovery then needs the copy. */
     q->has_source &= is_abandoned;
     q->awaits_source = is_abandoned && !q->has_source && l->data.shard != 0 &&
-                       !GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN) &&
-                       !GROUP_BUG(SPLIT_DISCARDS_LAST_COPY);
+                       !GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN);
+    q->awaits_source &= !GROUP_BUG(SPLIT_DISCARDS_LAST_COPY);
     if (is_abandoned && !q->awaits_source)
         data_split_discard_copy(txn);
 }

@@ -129,6 +129,7 @@ def unpack(data):
 
 
 HELLO, OPEN, OPENED, COMPARE, COMPARED, LIST, PULL, PUSH, DEAD, CLOSE = 1, 2, 3, 4, 5, 6, 8, 10, 12, 14
+PROTOCOL = 9
 _library = ctypes.util.find_library("xxhash")
 xxhash = ctypes.CDLL(_library) if _library else None
 if xxhash:
@@ -142,10 +143,10 @@ class Member:
     def __init__(self, node, secret=SECRET):
         self.sock = socket.create_connection(("127.0.0.1", cluster.port(1) + 9999), timeout=10)
         nonce = os.urandom(16)
-        self.send([HELLO, 1, NAME, node, 7, b"", nonce])
+        self.send([HELLO, PROTOCOL, NAME, node, 7, b"", nonce])
         theirs = self.receive()[6]
-        text = b"c" + nonce + theirs + node + struct.pack("<IQ", 1, 7) + NAME
-        self.send([HELLO, 1, NAME, node, 7, hmac.new(secret, text, hashlib.sha256).digest(), nonce])
+        text = b"c" + nonce + theirs + node + struct.pack("<IQ", PROTOCOL, 7) + NAME
+        self.send([HELLO, PROTOCOL, NAME, node, 7, hmac.new(secret, text, hashlib.sha256).digest(), nonce])
 
     def frame(self, payload):
         self.sock.sendall(struct.pack("<II", len(payload), xxhash.XXH3_64bits(payload, len(payload)) & 0xffffffff) + payload)
@@ -219,7 +220,7 @@ def misdeeds():
     yield "no deaths at all", lambda p: [[DEAD, 1, b""]]
     yield "an exchange begun twice", lambda p: [[OPEN, 1, elsewhere(p), 1, 0, 1, 0, 0]]
     yield "a partition that there is not", lambda p: [[OPEN, 2, 128, 1, 0, 1, 0, 0]]
-    yield "a second HELLO", lambda p: [[HELLO, 1, NAME, bytes(16), 7, b"", bytes(16)]]
+    yield "a second HELLO", lambda p: [[HELLO, PROTOCOL, NAME, bytes(16), 7, b"", bytes(16)]]
     yield "a message for workers", lambda p: [[63, 1, p, 0]]
     yield "a message that there is not", lambda p: [[49, 1]]
 
