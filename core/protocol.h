@@ -28,6 +28,12 @@
 #define PROTOCOL_MISSING_FILES 10
 /* The first version in which a leader reports the slow members that it has released. */
 #define PROTOCOL_RELEASED_MEMBERS 10
+/* The first version in which copies move row batches. */
+#define PROTOCOL_ROW_BATCHES 10
+/* The first version in which a log entry can delete a span of rows. */
+#define PROTOCOL_SPAN_DELETES 10
+/* The first version in which values may be compressed with a dictionary. */
+#define PROTOCOL_DICTIONARIES 10
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -62,7 +62,7 @@ static int seek_btree(struct mixed_cursor *c, struct slice from)
 static int end_runs_move(struct mixed_cursor *c, int rc)
 {
     if (rc == 0)
-        return c->format != NULL ? 0 : runs_value(&c->runs, &c->value);
+        return c->format != NULL || c->copies ? 0 : runs_value(&c->runs, &c->value);
     c->value = slice_str("");
     if (rc == -ERR_NOTFOUND && !runs_table(c->runs.view, c->table.db)->complete)
         return seek_btree(c, slice_str(""));
@@ -93,6 +93,17 @@ int mixed_table_next(struct mixed_cursor *c)
     if (c->format != NULL)
         return c->format->next(c);
     return (t.writer ? lmdb_write_step : lmdb_reader_step)(t.env, t.db, &c->key, &c->value);
+}
+
+int mixed_table_stored(struct mixed_cursor *c, struct stored_value *value)
+{
+    if (c->in_runs)
+        return runs_stored_value(&c->runs, value);
+    struct slice plain = c->value;
+    int err = c->format != NULL ? c->format->value(c, &plain) : 0;
+
+    *value = stored_value_plain(plain);
+    return err;
 }
 
 /* Conversion. */

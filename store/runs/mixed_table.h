@@ -41,6 +41,7 @@ struct mixed_cursor {
     struct mixed_table table;
     uint32_t stop_every; /* as in struct runs_cursor */
     bool scrubs;
+    bool copies;                       /* its values are read with mixed_table_stored() */
     const struct btree_format *format; /* NULL: plain rows */
     const void *arg;                   /* for the format */
 
@@ -59,6 +60,9 @@ static inline int mixed_table_value(struct mixed_cursor *c, struct slice *value)
 {
     return c->in_runs ? runs_value(&c->runs, value) : c->format->value(c, value);
 }
+
+/* The value as runs_stored_value() gives it. The cursor has a format, or `copies`. */
+int mixed_table_stored(struct mixed_cursor *c, struct stored_value *value);
 
 struct mixed_conversion {
     struct mixed_cursor cursor; /* of the writer */

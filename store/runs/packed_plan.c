@@ -45,19 +45,34 @@ static size_t size_class(size_t len)
 struct slice packed_plan_compress(struct packed_history *h, struct slice value, struct buf *scratch)
 {
     ASSERT(packed_plan_covers(value.len));
-    struct slice rest = slice_of(value.data + PACKED_PLAIN_PREFIX, value.len - PACKED_PLAIN_PREFIX);
+    struct slice rest = slice_of(value.data + STORED_PLAIN_PREFIX, value.len - STORED_PLAIN_PREFIX);
     bool is_random = looks_random(rest);
     uint32_t *failures = &h->failures[is_random][size_class(value.len)];
 
     if (++*failures > (is_random ? RANDOM_FAILURES : TEXT_FAILURES) && *failures % RETRY_EVERY != 0)
         return value;
     uint8_t *out = buf_reserve(scratch, value.len);
-    size_t len = out != NULL ? compress_encode(rest, out + PACKED_PLAIN_PREFIX, rest.len) : 0;
+    size_t len = out != NULL ? compress_encode(rest, out + STORED_PLAIN_PREFIX, rest.len) : 0;
 
     if (len == 0 || rest.len - len < value.len / SAVED_SHARE)
         return value;
     *failures = 0;
-    return slice_of(memcpy(out, value.data, PACKED_PLAIN_PREFIX), PACKED_PLAIN_PREFIX + len);
+    return slice_of(memcpy(out, value.data, STORED_PLAIN_PREFIX), STORED_PLAIN_PREFIX + len);
+}
+
+struct stored_value packed_plan_store(struct packed_history *h, struct slice value,
+                                      size_t summary_len, struct buf *scratch)
+{
+    struct stored_value out = stored_value_plain(value);
+
+    if (h != NULL && packed_plan_covers(value.len))
+        out.bytes = packed_plan_compress(h, value, scratch);
+    /* The copy of a long key would take more than the compression saves. */
+    if (summary_len > STORED_PLAIN_PREFIX && out.bytes.len + summary_len >= value.len)
+        out.bytes = value;
+    if (summary_len <= min_u64(out.bytes.len, STORED_SUMMARY_MAX))
+        out.summary = slice_of(value.data, summary_len);
+    return out;
 }
 
 bool packed_plan_layout(size_t plain_len, struct slice stored, uint64_t seed,

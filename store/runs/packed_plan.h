@@ -24,6 +24,11 @@ static inline bool packed_plan_covers(size_t value_len)
 struct slice packed_plan_compress(struct packed_history *h, struct slice value,
                                   struct buf *scratch);
 
+/* A value of any length as it is best stored, with a summary of so many bytes if that is allowed. `h` is NULL to leave it plain.
+ * The result borrows the value and `scratch`. */
+struct stored_value packed_plan_store(struct packed_history *h, struct slice value,
+                                      size_t summary_len, struct buf *scratch);
+
 /* Divide the stored bytes into body and tail. False: the value is better off as an ordinary row. */
 bool packed_plan_layout(size_t plain_len, struct slice stored, uint64_t seed,
                         struct packed_value *out);

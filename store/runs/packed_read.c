@@ -154,24 +154,44 @@ static int pad(struct slice first, struct slice *value)
 /* Does the plain prefix have all that this thread needs? Then it stands for the value. */
 static bool take_prefix(struct slice key, const uint8_t *stored, struct slice *value)
 {
-    if (summary_len_of == NULL || pad(slice_of(stored, PACKED_PLAIN_PREFIX), value) != 0)
+    if (summary_len_of == NULL || pad(slice_of(stored, STORED_PLAIN_PREFIX), value) != 0)
         return false;
     size_t needed = summary_len_of(key, *value);
 
-    return needed > 0 && needed <= PACKED_PLAIN_PREFIX;
+    return needed > 0 && needed <= STORED_PLAIN_PREFIX;
+}
+
+static int load_verified(struct runs_view *v, struct slice key, const struct packed_value *p,
+                         const uint8_t **stored)
+{
+    int err = load_stored(v, key, p, stored);
+
+    if (err == 0 && packed_value_has_hash(p) &&
+        packed_value_hash(slice_of(*stored, packed_value_stored_len(p)), v->state.seed) != p->hash)
+        return -ERR_CORRUPT;
+    return err;
+}
+
+int packed_read_stored(struct runs_view *v, struct slice key, struct slice row,
+                       struct stored_value *value)
+{
+    const uint8_t *stored;
+    struct packed_value p;
+    int err = packed_value_decode(row, &p);
+
+    if (err == 0 && (err = load_verified(v, key, &p, &stored)) == 0)
+        *value = packed_value_stored(&p, stored);
+    return err;
 }
 
 static int load_plain(struct runs_view *v, struct slice key, const struct packed_value *p,
                       struct slice *value)
 {
     const uint8_t *stored;
-    int err = load_stored(v, key, p, &stored);
+    int err = load_verified(v, key, p, &stored);
 
     if (err != 0)
         return err;
-    if (packed_value_has_hash(p) &&
-        packed_value_hash(slice_of(stored, packed_value_stored_len(p)), v->state.seed) != p->hash)
-        return -ERR_CORRUPT;
     value->data = stored;
     if (!p->is_compressed || take_prefix(key, stored, value))
         return 0;

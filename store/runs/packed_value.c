@@ -2,7 +2,6 @@
 #include "store/runs/packed_value.h"
 
 #include "base/check.h"
-#include "base/compress.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/number.h"
@@ -14,7 +13,7 @@ enum { COMPRESSED = 1, HAS_BODY = 2, SPILLED = 4, HAS_SUMMARY = 8, ALL_FLAGS = 1
 struct slice packed_value_encode(const struct packed_value *p, uint8_t out[PACKED_ROW_MAX])
 {
     ASSERT(p->tail_len <= PACKED_PAGE && p->plain_len <= PACKED_VALUE_MAX);
-    ASSERT(p->summary.len <= PACKED_SUMMARY_MAX && p->kept.len <= p->tail_len);
+    ASSERT(p->summary.len <= STORED_SUMMARY_MAX && p->kept.len <= p->tail_len);
     uint8_t *end = out;
 
     *end++ = (p->is_compressed ? COMPRESSED : 0) | (p->body_len > 0 ? HAS_BODY : 0) |
@@ -62,7 +61,7 @@ static bool take_fields(struct slice *rest, unsigned flags, struct packed_value 
         return false;
     if (!p->is_spilled)
         p->tail_len = rest->len;
-    return p->summary.len <= min_u64(packed_value_stored_len(p), PACKED_SUMMARY_MAX);
+    return p->summary.len <= min_u64(packed_value_stored_len(p), STORED_SUMMARY_MAX);
 }
 
 int packed_value_decode(struct slice row, struct packed_value *out)
@@ -81,7 +80,7 @@ int packed_value_decode(struct slice row, struct packed_value *out)
 
     out->kept = row;
     if (out->is_compressed)
-        return stored > PACKED_PLAIN_PREFIX && stored < out->plain_len ? 0 : -ERR_CORRUPT;
+        return stored > STORED_PLAIN_PREFIX && stored < out->plain_len ? 0 : -ERR_CORRUPT;
     out->plain_len = stored;
     return stored <= PACKED_VALUE_MAX ? 0 : -ERR_CORRUPT;
 }
@@ -116,10 +115,7 @@ int packed_value_copy_tail(struct run_source *s, const struct packed_value *p, u
 
 int packed_value_decompress(const struct packed_value *p, const uint8_t *stored, uint8_t *out)
 {
-    struct slice frame = slice_of(stored, packed_value_stored_len(p));
+    const struct stored_value value = packed_value_stored(p, stored);
 
-    ASSERT(p->is_compressed && frame.len > PACKED_PLAIN_PREFIX && frame.len < p->plain_len);
-    slice_skip(&frame, PACKED_PLAIN_PREFIX);
-    return compress_decode(frame, mempcpy(out, stored, PACKED_PLAIN_PREFIX),
-                           p->plain_len - PACKED_PLAIN_PREFIX);
+    return stored_value_decompress(&value, out);
 }

@@ -1,7 +1,6 @@
 /* The format of a value that is compressed, or too long to fill blocks well. Its row has the kind RUN_PACKED. Pure.
  *
- * The stored bytes are the value itself, or its first PACKED_PLAIN_PREFIX bytes and a Zstandard frame of the rest. They are a body,
- * which fills pages of its own, and then a tail. Either may be empty.
+ * The stored bytes (base/stored_value.h) are a body, which fills pages of its own, and then a tail. Either may be empty.
  *
  *   a body of one page   is a row of LMDB_VALUES under the same key
  *   a long body          has consecutive value pages
@@ -19,6 +18,7 @@
 #ifndef CLOCKWISE_STORE_RUNS_PACKED_VALUE_H
 #define CLOCKWISE_STORE_RUNS_PACKED_VALUE_H
 
+#include "base/row_batch.h"
 #include "core/limits.h"
 #include "store/runs/run.h"
 
@@ -26,11 +26,12 @@ enum {
     PACKED_PAGE_HEAD = 8,
     PACKED_PAGE = RUN_PAGE - PACKED_PAGE_HEAD,
     PACKED_VALUE_MAX = LIMIT_OBJECT,
-    PACKED_SUMMARY_MAX = 900,
-    PACKED_ROW_MAX = 17 + 5 * VARINT_MAX + PACKED_SUMMARY_MAX + PACKED_PAGE,
-    /* Both engines begin a value with the user's key. A salvage can thus name the key of a value that it has lost. */
-    PACKED_PLAIN_PREFIX = 64,
+    PACKED_ROW_MAX = 17 + 5 * VARINT_MAX + STORED_SUMMARY_MAX + PACKED_PAGE,
 };
+
+_Static_assert((int)PACKED_VALUE_MAX == STORED_COMPRESSED_MAX &&
+                   (int)RUN_KEY_MAX == ROW_BATCH_KEY_MAX,
+               "a batch holds what a run holds");
 
 struct packed_value {
     bool is_compressed, is_spilled;
@@ -87,6 +88,13 @@ int packed_value_copy(struct run_source *s, uint64_t address, size_t len, uint8_
 
 /* The same for the whole tail of a value. */
 int packed_value_copy_tail(struct run_source *s, const struct packed_value *p, uint8_t *out);
+
+static inline struct stored_value packed_value_stored(const struct packed_value *p,
+                                                      const uint8_t *bytes)
+{
+    return (struct stored_value){p->plain_len, slice_of(bytes, packed_value_stored_len(p)),
+                                 p->summary};
+}
 
 /* Turn the stored bytes of a compressed value into p->plain_len bytes. Errors as of compress_decode(). */
 int packed_value_decompress(const struct packed_value *p, const uint8_t *stored, uint8_t *out);

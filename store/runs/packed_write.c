@@ -38,11 +38,14 @@ static int append(struct packed_writer *w, struct slice bytes)
 
 /* New and replaced values. */
 
-static struct slice compress_value(struct packed_writer *w, struct slice value)
+struct stored_value packed_write_plan(struct packed_writer *w, bool compresses, struct slice key,
+                                      struct slice value)
 {
-    struct slice stored = packed_plan_compress(&w->edit->view->history, value, &w->compressed);
+    struct stored_value stored =
+        packed_plan_store(compresses ? &w->edit->view->history : NULL, value,
+                          w->summary_len != NULL ? w->summary_len(key, value) : 0, &w->compressed);
 
-    w->unyielded_bytes += stored.len < value.len ? value.len : 0;
+    w->unyielded_bytes += stored_value_is_compressed(&stored) ? value.len : 0;
     if (w->unyielded_bytes >= YIELD_BYTES) {
         w->unyielded_bytes = 0;
         cpu_give_way();
@@ -55,29 +58,24 @@ static bool wants_summary(const struct packed_value *p, size_t len)
 {
     size_t stored_len = packed_value_stored_len(p);
 
-    if (len > min_u64(stored_len, PACKED_SUMMARY_MAX))
-        return false;
     if (packed_value_has_hash(p) && !packed_value_fills_blocks(p) && len <= stored_len / 2)
         return true;
-    return p->is_compressed && len > PACKED_PLAIN_PREFIX;
+    return p->is_compressed && len > STORED_PLAIN_PREFIX;
 }
 
-int packed_write_value(struct packed_writer *w, bool compresses, struct run_row *row,
-                       struct slice *large)
+int packed_write_value(struct packed_writer *w, const struct stored_value *value,
+                       struct run_row *row, struct slice *large)
 {
     /* The value pages of a run must be consecutive. */
     ASSERT(w->edit->state.is_packed && w->edit->builder.run.rows == 0 && w->used == 0);
-    struct slice stored = compresses ? compress_value(w, row->value) : row->value;
-    size_t summary_len = w->summary_len != NULL ? w->summary_len(row->key, row->value) : 0;
+    const struct slice stored = value->bytes;
     struct packed_value p;
 
-    /* The copy of a long key would take more than the compression saves. */
-    if (summary_len > PACKED_PLAIN_PREFIX && stored.len + summary_len >= row->value.len)
-        stored = row->value;
     *large = slice_of(stored.data, 0);
-    if (!packed_plan_layout(row->value.len, stored, w->edit->state.seed, &p))
+    if (!packed_plan_layout(value->plain_len, stored, w->edit->state.seed, &p))
         return 0;
-    p.summary = slice_of(row->value.data, wants_summary(&p, summary_len) ? summary_len : 0);
+    if (wants_summary(&p, value->summary.len))
+        p.summary = value->summary;
     p.body_page = w->edit->next_value_page;
     *row = (struct run_row){row->key, packed_value_encode(&p, w->row), RUN_PACKED};
     if (packed_value_body_pages(&p) == 0) {

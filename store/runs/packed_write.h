@@ -18,10 +18,14 @@ struct packed_writer {
     uint8_t row[PACKED_ROW_MAX], tail[PACKED_PAGE];
 };
 
+/* A new value as it should be stored. It is valid until the next such call. */
+struct stored_value packed_write_plan(struct packed_writer *w, bool compresses, struct slice key,
+                                      struct slice value);
+
 /* Between runs: pack a new row if that saves space, and store a long body. *large becomes a body that belongs in LMDB_VALUES, or
  * empty. The results are valid until the next call on the writer. */
-int packed_write_value(struct packed_writer *w, bool compresses, struct run_row *row,
-                       struct slice *large);
+int packed_write_value(struct packed_writer *w, const struct stored_value *value,
+                       struct run_row *row, struct slice *large);
 
 /* The key is being replaced or deleted. Retire its long body, if it has one. Returns the count of its pages, or an error. */
 int packed_write_retire(struct packed_writer *w, const struct runs_range *range, struct slice key);

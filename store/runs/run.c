@@ -35,6 +35,21 @@ int run_open_block(struct run_source *s, const struct run *r, uint32_t offset,
     return err != 0 ? err : open_block(s, r, page, offset, out);
 }
 
+int run_last_key(struct run_source *s, const struct run *r, struct run_key *out)
+{
+    struct run_block block;
+    struct run_row row;
+    int err = run_open_block(s, r, (r->data_pages - 1) * RUN_PAGE, &block);
+
+    out->len = 0;
+    if (err != 0 || (err = run_block_row(&block, block.count - 1, &row)) != 0)
+        return err;
+    run_key_set(out, block.prefix);
+    slice_copy(out->bytes + out->len, row.key);
+    out->len += row.key.len;
+    return 0;
+}
+
 /* The filter. */
 
 void run_probe_init(struct run_probe *p, uint64_t hash)

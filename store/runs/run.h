@@ -55,6 +55,8 @@ static inline uint64_t run_seed_at(uint64_t seed, const struct run *r, uint32_t 
 int run_open_block(struct run_source *s, const struct run *r, uint32_t offset,
                    struct run_block *out);
 
+int run_last_key(struct run_source *s, const struct run *r, struct run_key *out);
+
 /* The filter. */
 
 struct run_probe {

@@ -17,6 +17,7 @@
 #ifndef CLOCKWISE_STORE_RUNS_RUNS_H
 #define CLOCKWISE_STORE_RUNS_RUNS_H
 
+#include "base/stored_value.h"
 #include "store/lmdb/lmdb_env.h"
 #include "store/runs/runs_format.h"
 
@@ -78,6 +79,9 @@ struct runs_cursor {
 int runs_seek(struct runs_cursor *c, struct slice from, struct slice *key);
 int runs_next(struct runs_cursor *c, struct slice *key);
 int runs_value(struct runs_cursor *c, struct slice *value);
+
+/* The value for a copy: verified, but not decompressed. */
+int runs_stored_value(struct runs_cursor *c, struct stored_value *value);
 
 /* A range, by one of its keys. All zero is the first range of the first table. */
 struct runs_place {

@@ -128,6 +128,20 @@ int runs_value(struct runs_cursor *c, struct slice *value)
     return runs_view_value(c->view, row->key, row, value);
 }
 
+int runs_stored_value(struct runs_cursor *c, struct stored_value *value)
+{
+    const struct run_row *row = run_merge_row(&c->merge);
+    struct slice plain = {0};
+
+    ASSERT(row != NULL);
+    if (row->kind == RUN_PACKED)
+        return packed_read_stored(c->view, row->key, row->value, value);
+    int err = runs_value(c, &plain);
+
+    *value = stored_value_plain(plain);
+    return err;
+}
+
 bool runs_take_costly_range(struct runs_view *v, struct runs_place *out)
 {
     if (v == NULL || !v->has_costly)

@@ -70,6 +70,10 @@ int runs_view_large(struct runs_view *v, struct slice key, struct slice *value);
 /* packed_read.c. runs_view_value() for the bytes of a RUN_PACKED row. */
 int packed_read_value(struct runs_view *v, struct slice key, struct slice row, struct slice *value);
 
+/* The same without decompressing it. */
+int packed_read_stored(struct runs_view *v, struct slice key, struct slice row,
+                       struct stored_value *value);
+
 /* runs_lookup.c. The newest row of a key in a range, also a tombstone, or -ERR_NOTFOUND. */
 int runs_lookup(struct runs_view *v, const struct runs_range *range, struct slice key,
                 struct run_row *row);

@@ -11,7 +11,8 @@ enum {
     SKIPPED_MAX = 256,     /* ranges in one runs_reclaim() */
     DELETE_COST = 512,     /* bytes of a transaction's limit, for a large value */
     DELETE_PAGE_COST = 64, /* and for each page of a long body */
-    BODY_TXNS = 8,         /* that long bodies may fill in one batch */
+    APPEND_SHARE = 3, /* of a new range's size, from which rows are worth a range of their own */
+    BODY_TXNS = 8,    /* that long bodies may fill in one batch */
 };
 
 /* In the list of changes. The key and the value follow. */
@@ -25,10 +26,13 @@ struct runs_batch {
     unsigned written_tables; /* a bit for each */
     uint64_t large_bytes;
     bool puts_plain;
+    const struct stored_value
+        *compressed; /* the value of the change that is being added, or NULL */
+    struct buf expanded;
 
     /* The open range, and its changes. */
     bool has_range, has_long_values;
-    bool is_cleared; /* the range replaces a whole table, and is not in the file */
+    bool is_new; /* the range is not in the file */
     enum lmdb_db table;
     struct runs_range range;
     struct buf changes;
@@ -277,21 +281,54 @@ static void look_up_filters(void *batch)
         runs_lookup_filters(b->edit.view, &b->range, change.key);
 }
 
+/* If many changes follow all rows of a large range, end that range before them, and leave them a new one. */
+static int split_before_changes(struct runs_batch *b)
+{
+    struct runs_range *old = &b->output;
+    struct slice changes = buf_slice(&b->changes);
+    struct run_row first;
+    struct run_key last;
+
+    if (min_u64(b->change_bytes, runs_range_bytes(&b->range)) < range_bytes(b) / APPEND_SHARE ||
+        !take_change(&changes, &first))
+        return 0;
+    *old = b->range;
+    old->upper.len = 0;
+    for (uint32_t i = 0; i < old->count; i++) {
+        int err = run_last_key(&b->edit.view->source, &old->runs[i], &last);
+        struct slice bound = runs_bound_of(run_key_slice(&last));
+
+        if (err != 0 || slice_compare_short(bound, runs_bound_of(first.key)) >= 0)
+            return err;
+        if (slice_compare_short(bound, run_key_slice(&old->upper)) > 0)
+            run_key_set(&old->upper, bound);
+    }
+    int err = runs_edit_remove_range(&b->edit, b->table, &b->range, 0);
+
+    b->range.lower = old->upper;
+    b->range.count = b->range.garbage = 0;
+    b->is_new = true;
+    return err != 0 ? err : runs_edit_add_range(&b->edit, b->table, old);
+}
+
 static int write_range(struct runs_batch *b)
 {
-    ASSERT(b->has_range && (!b->is_cleared || b->range.count == 0));
-    residency_fetch_together(look_up_filters, b);
-    uint64_t bytes = runs_range_bytes(&b->range) + b->change_bytes, garbage;
-    int err = estimate_garbage(b, &garbage);
+    ASSERT(b->has_range && (!b->is_new || b->range.count == 0));
+    int err = split_before_changes(b);
 
     if (err != 0)
+        return err;
+    residency_fetch_together(look_up_filters, b);
+    uint64_t bytes = runs_range_bytes(&b->range) + b->change_bytes, garbage;
+
+    if ((err = estimate_garbage(b, &garbage)) != 0)
         return err;
     garbage = min_u64(garbage + b->range.garbage, bytes);
     uint32_t runs =
         runs_policy_merged(&b->range, b->change_bytes, garbage, table_bytes(b), b->options.space);
 
     begin_output(b, bytes - garbage);
-    if (!b->is_cleared)
+    if (!b->is_new)
         err = runs_edit_remove_range(&b->edit, b->table, &b->range, runs);
     if (err != 0 || runs < b->range.count)
         return err != 0 ? err : merge_newest(b, runs, garbage);
@@ -303,9 +340,9 @@ static int write_range(struct runs_batch *b)
 
 static void close_range(struct runs_batch *b)
 {
-    if (b->error == 0 && (b->change_count > 0 || b->is_cleared))
+    if (b->error == 0 && (b->change_count > 0 || b->is_new))
         b->error = write_range(b);
-    b->has_range = b->is_cleared = false;
+    b->has_range = b->is_new = false;
     b->change_count = b->change_bytes = 0;
     buf_clear(&b->changes);
 }
@@ -375,10 +412,14 @@ static int encode_value(struct runs_batch *b, struct run_row *row, struct slice 
 {
     struct runs_state *state = &b->edit.state;
 
+    if (b->compressed != NULL)
+        return packed_write_value(&b->packed, b->compressed, row, large);
     if (state->is_packed && packed_plan_covers(row->value.len)) {
+        const bool compresses = b->options.encoding == RUNS_COMPRESSED && !b->puts_plain;
+        struct stored_value value = packed_write_plan(&b->packed, compresses, row->key, row->value);
+
         state->least_encoding = min_u64(state->least_encoding, b->options.encoding);
-        return packed_write_value(
-            &b->packed, b->options.encoding == RUNS_COMPRESSED && !b->puts_plain, row, large);
+        return packed_write_value(&b->packed, &value, row, large);
     }
     if (row->value.len > RUN_VALUE_MAX) {
         *large = row->value;
@@ -408,6 +449,11 @@ static int replace_value(struct runs_batch *b, struct run_row *row)
     return runs_edit_set_large(&b->edit, row->key, large);
 }
 
+static bool has_long_rows(enum lmdb_db table)
+{
+    return table == LMDB_DATA || table == LMDB_COLLECTIONS;
+}
+
 static int collect(struct runs_batch *b, struct run_row row)
 {
     int rc = 0;
@@ -416,7 +462,7 @@ static int collect(struct runs_batch *b, struct run_row row)
     if (row.kind == RUN_TOMBSTONE &&
         (rc = runs_lookup_filters(b->edit.view, &b->range, row.key)) <= 0)
         return rc;
-    if (b->table == LMDB_DATA || b->table == LMDB_COLLECTIONS)
+    if (has_long_rows(b->table))
         rc = replace_value(b, &row);
     else
         ASSERT(row.value.len <= RUN_VALUE_MAX);
@@ -511,6 +557,20 @@ void runs_put_plain(struct runs_batch *b, enum lmdb_db table, struct slice key, 
     b->puts_plain = false;
 }
 
+void runs_put_stored(struct runs_batch *b, enum lmdb_db table, struct slice key,
+                     const struct stored_value *value)
+{
+    struct slice bytes = value->bytes;
+
+    if (stored_value_is_compressed(value) && b->options.encoding == RUNS_COMPRESSED &&
+        has_long_rows(table))
+        b->compressed = value;
+    else if (b->error == 0)
+        b->error = stored_value_expand(value, &b->expanded, &bytes);
+    runs_put(b, table, key, bytes);
+    b->compressed = NULL;
+}
+
 void runs_delete(struct runs_batch *b, enum lmdb_db table, struct slice key)
 {
     add_change(b, table, &(struct run_row){key, slice_str(""), RUN_TOMBSTONE});
@@ -533,7 +593,7 @@ void runs_clear(struct runs_batch *b, enum lmdb_db table)
     }
     b->edit.state.tables[table].rows = 0;
     b->range = (struct runs_range){0};
-    b->is_cleared = true;
+    b->is_new = true;
 }
 
 void runs_count(struct runs_batch *b, enum lmdb_db table, int64_t rows)
@@ -559,6 +619,7 @@ int runs_finish(struct runs_batch *b, int err)
     close_range(b);
     err = runs_edit_end(&b->edit, b->error != 0 ? b->error : runs_edit_apply(&b->edit));
     buf_free(&b->changes);
+    buf_free(&b->expanded);
     buf_free(&b->packed.compressed);
     free(b);
     return err;

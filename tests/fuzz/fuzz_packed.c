@@ -68,7 +68,7 @@ static int read_stored(size_t plain_len, struct slice stored, struct slice *valu
     if (!packed_plan_layout(plain_len, stored, 0, &p) || needs_file(&p))
         return -ERR_NOTFOUND;
     fill_pages(stored);
-    p.summary = slice_of(stored.data, stored.len % PACKED_PLAIN_PREFIX);
+    p.summary = slice_of(stored.data, stored.len % STORED_PLAIN_PREFIX);
     if (p.is_spilled)
         p.kept.len = p.tail_len * (stored.data[0] % 3) / 2;
     p.tail_address = p.body_len + p.kept.len;

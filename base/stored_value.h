@@ -1,0 +1,39 @@
+/* A value as the store keeps it, and as a copy moves it. Pure.
+ *
+ * Its bytes are the value itself, or its first STORED_PLAIN_PREFIX bytes and a Zstandard frame of the rest. Outside of this module,
+ * row_batch.h and store/runs/, pass the structure on whole, and read only its lengths. */
+#ifndef CLOCKWISE_BASE_STORED_VALUE_H
+#define CLOCKWISE_BASE_STORED_VALUE_H
+
+#include "base/buf.h"
+
+enum {
+    /* Both engines begin a value with the user's key. A salvage can thus name the key of a value that it has lost. */
+    STORED_PLAIN_PREFIX = 64,
+    STORED_SUMMARY_MAX = 900,
+    STORED_COMPRESSED_MAX = 64 << 20, /* plain bytes */
+};
+
+struct stored_value {
+    size_t plain_len;
+    struct slice bytes;
+    struct slice summary; /* a copy of the first plain bytes for readers of keys, or empty */
+};
+
+static inline struct stored_value stored_value_plain(struct slice value)
+{
+    return (struct stored_value){.plain_len = value.len, .bytes = value};
+}
+
+static inline bool stored_value_is_compressed(const struct stored_value *v)
+{
+    return v->bytes.len < v->plain_len;
+}
+
+/* Write the plain_len bytes of a compressed value. Errors as of compress_decode(). */
+int stored_value_decompress(const struct stored_value *v, uint8_t *out);
+
+/* The plain bytes: the value's own, or else the content of `scratch`. -ERR_CORRUPT, also if the summary differs, or -ERR_NOMEM. */
+int stored_value_expand(const struct stored_value *v, struct buf *scratch, struct slice *plain);
+
+#endif
