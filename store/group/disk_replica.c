@@ -464,6 +464,11 @@ static int next(void *context, struct data_row *row)
     return disk_rows_next(((struct disk_replica *)context)->rows, row);
 }
 
+static void copy_values(void *context, struct stored_value *value)
+{
+    ((struct disk_replica *)context)->rows->copied = value;
+}
+
 static void prefetch(void *context, const struct slice *keys, uint32_t count)
 {
     ASSERT(is_open(context));
@@ -818,6 +823,7 @@ void disk_replica_start(struct disk_replica *r)
         .seek = seek,
         .next = next,
         .omit_values = disk_rows_omit_values,
+        .copy_values = copy_values,
         .prefetch = prefetch,
         .mark_damaged = mark_damaged,
         .snapshot_bytes = disk_snapshot_watch_bytes,

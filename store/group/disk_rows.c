@@ -337,10 +337,14 @@ static int read_value(struct disk_rows *r, int err, struct slice *value)
     const struct group_overlay_row *row =
         r->in_live.row != NULL ? r->in_live.row : r->in_frozen.row;
 
+    if (r->copied != NULL)
+        *r->copied = (struct stored_value){0};
     if (err == 0 && row != NULL)
         *value = disk_node_value(disk_node_of(row));
-    else if (err == 0)
+    else if (err == 0 && r->copied == NULL)
         err = mixed_table_value(&r->in_tree, value);
+    else if (err == 0 && (err = mixed_table_stored(&r->in_tree, r->copied)) == 0)
+        *value = r->copied->bytes;
     return note_read(r, err);
 }
 

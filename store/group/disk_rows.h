@@ -74,6 +74,7 @@ struct disk_rows {
     /* The cursor of each layer. */
     struct group_overlay_cursor in_live, in_frozen;
     struct mixed_cursor in_tree;
+    struct stored_value *copied; /* see `copy_values` in struct group_disk */
     bool has_costly; /* the cursor keeps passing the deleted rows of this range of the runs */
     struct runs_place costly;
 

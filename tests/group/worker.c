@@ -3,6 +3,7 @@
 #define RANDOM_STREAM RANDOM_NODES
 #include "tests/group/world.h"
 
+#include "base/compress.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_fragment.h"
 #include "core/linearizable/group/group_msg.h"
@@ -336,6 +337,38 @@ static int omit_value(int rc, const struct slice *key, struct slice *value)
     return rc;
 }
 
+static struct stored_value *copied;
+
+static void copy_values(void *context, struct stored_value *value)
+{
+    (void)context;
+    copied = value;
+}
+
+/* Complete a move that has returned `rc`. A copy gets each value compressed that this shrinks. */
+static int end_move(int rc, struct data_row *row)
+{
+    static uint8_t bytes[DATA_EXTENT];
+    const size_t prefix = STORED_PLAIN_PREFIX;
+
+    if (rc != 0 || copied == NULL)
+        return omit_value(rc, &row->key, &row->value);
+    const struct slice plain = row->value;
+    size_t summary = data_row_summary_len(row->key, plain);
+    size_t len = plain.len <= prefix + 1 || plain.len > sizeof bytes
+                     ? 0
+                     : compress_encode(slice_of(plain.data + prefix, plain.len - prefix),
+                                       bytes + prefix, plain.len - prefix - 1);
+
+    *copied = stored_value_plain(plain);
+    if (len == 0)
+        return 0;
+    row->value = copied->bytes = slice_of(memcpy(bytes, plain.data, prefix), prefix + len);
+    if (summary > prefix && summary <= prefix + len && summary <= STORED_SUMMARY_MAX)
+        copied->summary = slice_of(plain.data, summary);
+    return 0;
+}
+
 static int cold_get(void *context, struct slice key, struct slice *value)
 {
     return group_pinned_index(key) == GROUP_PINNED_ROWS && misses()
@@ -345,13 +378,12 @@ static int cold_get(void *context, struct slice key, struct slice *value)
 
 static int cold_seek(void *context, struct slice key, struct data_row *row)
 {
-    return misses() ? -ERR_COLD
-                    : omit_value(warm_disk.seek(context, key, row), &row->key, &row->value);
+    return misses() ? -ERR_COLD : end_move(warm_disk.seek(context, key, row), row);
 }
 
 static int cold_next(void *context, struct data_row *row)
 {
-    return misses() ? -ERR_COLD : omit_value(warm_disk.next(context, row), &row->key, &row->value);
+    return misses() ? -ERR_COLD : end_move(warm_disk.next(context, row), row);
 }
 
 static int (*disk_apply)(void *context, const struct raft_entry *entry);
@@ -433,6 +465,7 @@ static void finish_open(struct worker *w, uint32_t group, bool create)
     r->interface.seek = cold_seek;
     r->interface.next = cold_next;
     r->interface.omit_values = omit_values;
+    r->interface.copy_values = copy_values;
     set_disk_faults(w->node, r->disk);
     LOG("%d.%u, group %u: opens voter %lx, log %lu to %lu", w->node->number, w->index, group,
         r->interface.stored.vote.voter, r->interface.stored.base.point.index,

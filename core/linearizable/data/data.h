@@ -35,6 +35,7 @@
 #define CLOCKWISE_CORE_DATA_DATA_H
 
 #include "base/resp_reply.h"
+#include "base/stored_value.h"
 #include "core/linearizable/data/data_row.h"
 
 /* What a blocking command would wait for. The host clears it, and the command fills it in. */
@@ -161,12 +162,16 @@ struct data_txn {
 
     bool skips_due; /* a step of expiry has skipped a locked key */
 
+    /* Not NULL while a copy moves the cursor: see `copy_values` in core/linearizable/group/group_disk.h. */
+    struct stored_value *copied;
+
     /* Private. */
     bool guarded;   /* see data_shard.h */
     bool logs_time; /* it has hidden expired fields, so it saves the state even without a change */
     bool alone;     /* the command is a request by itself */
     const struct data_keyspace *keyspace;
     struct buf *effects;
+    struct stored_value last_copied;
     size_t effects_start;    /* the length of *effects at data_begin() */
     uint64_t first_revision; /* the revision at data_begin() */
     uint64_t first_bytes;    /* likewise state.bytes */

@@ -287,6 +287,38 @@ bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *r
     return txn->error == 0 && accept_row(txn, prefix, keyspace->next(keyspace->context, row), row);
 }
 
+/* The disk's cursor may be ahead of a row that the leader has in memory. */
+static bool end_stored_move(struct data_txn *txn, bool found, const struct data_row *row,
+                            struct slice *key, struct stored_value *value)
+{
+    const struct slice last = txn->last_copied.bytes;
+
+    txn->copied = NULL;
+    *key = row->key;
+    *value = row->value.data == last.data && row->value.len == last.len
+                 ? txn->last_copied
+                 : stored_value_plain(row->value);
+    return found;
+}
+
+bool data_txn_seek_stored(struct data_txn *txn, struct slice prefix, struct slice from,
+                          struct slice *key, struct stored_value *value)
+{
+    struct data_row row = {0};
+
+    txn->copied = &txn->last_copied;
+    return end_stored_move(txn, data_txn_seek(txn, prefix, from, &row), &row, key, value);
+}
+
+bool data_txn_next_stored(struct data_txn *txn, struct slice prefix, struct slice *key,
+                          struct stored_value *value)
+{
+    struct data_row row = {0};
+
+    txn->copied = &txn->last_copied;
+    return end_stored_move(txn, data_txn_next(txn, prefix, &row), &row, key, value);
+}
+
 /* Growing step by step would copy megabytes between two pauses. Unused room takes no memory. */
 void data_txn_grow(struct buf *b, size_t len)
 {

@@ -73,6 +73,12 @@ bool data_txn_seek(struct data_txn *txn, struct slice prefix, struct slice from,
                    struct data_row *row);
 bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *row);
 
+/* The same for a copy, which gets a flushed value as it is stored. Other values are plain. The moves of one pass must all be these. */
+bool data_txn_seek_stored(struct data_txn *txn, struct slice prefix, struct slice from,
+                          struct slice *key, struct stored_value *value);
+bool data_txn_next_stored(struct data_txn *txn, struct slice prefix, struct slice *key,
+                          struct stored_value *value);
+
 /* Like data_txn_get(), but only its bytes count, as with data_txn_next(). For the small
  * rows of a collection, of which one command reads many. */
 bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value);

@@ -5,6 +5,7 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_DISK_H
 #define CLOCKWISE_CORE_GROUP_GROUP_DISK_H
 
+#include "base/stored_value.h"
 #include "core/linearizable/data/data_keyspace.h"
 #include "core/linearizable/raft/raft.h"
 
@@ -78,6 +79,10 @@ struct group_disk {
 
     /* While this is on, those reads of any disk may return zeros in an element, and after data_row_summary_len() bytes of a head. May be NULL. */
     void (*omit_values)(bool on);
+
+    /* Until a call with NULL, a seek or next that finds a row may leave its value compressed. It then sets *value, and the row's value
+     * to value->bytes. May be NULL. */
+    void (*copy_values)(void *context, struct stored_value *value);
 
     /* Have the CPU fetch up to LIMIT_PREFETCH rows together, because they will be read soon. May be NULL. */
     void (*prefetch)(void *context, const struct slice *keys, uint32_t count);

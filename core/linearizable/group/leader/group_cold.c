@@ -148,18 +148,36 @@ int group_cold_get_original(void *batch, struct slice key, struct slice *value)
                                 : -ERR_AGAIN;
 }
 
+static void copy_values(const struct group_batch *b, bool on)
+{
+    const struct group_disk *disk = b->replica->disk;
+    const struct data_txn *txn = b->lead->data.txn;
+
+    if (txn != NULL && txn->copied != NULL && disk->copy_values != NULL)
+        disk->copy_values(disk->log.context, on ? txn->copied : NULL);
+}
+
+/* `from` is NULL for the next row. */
+static int move_cursor(struct group_batch *b, const struct slice *from, struct data_row *row)
+{
+    if (!begin_read(b, true))
+        return -ERR_AGAIN;
+    copy_values(b, true);
+    int rc = from != NULL ? group_rows_seek_bounded(b->rows, *from, row)
+                          : group_rows_next_bounded(b->rows, row);
+
+    copy_values(b, false);
+    return end_read(b, rc, slice_of(NULL, 0));
+}
+
 int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *row)
 {
-    return begin_read(b, true)
-               ? end_read(b, group_rows_seek_bounded(b->rows, key, row), slice_of(NULL, 0))
-               : -ERR_AGAIN;
+    return move_cursor(b, &key, row);
 }
 
 int group_cold_next(struct group_batch *b, struct data_row *row)
 {
-    return begin_read(b, true)
-               ? end_read(b, group_rows_next_bounded(b->rows, row), slice_of(NULL, 0))
-               : -ERR_AGAIN;
+    return move_cursor(b, NULL, row);
 }
 
 bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *value)
