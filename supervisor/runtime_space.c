@@ -82,10 +82,9 @@ static uint64_t remove_stale(const struct conf *c)
     for (uint32_t i = 0; i < LIMIT_WORKERS; i++) {
         snprintf(path, sizeof path, "%s/mail-%" PRIu32 ".seg", dir, i);
         unlink(path);
+        /* gossipd would take the workers of the last run for those of this one. */
         snprintf(path, sizeof path, "%s/worker-%" PRIu32 ".seg", dir, i);
-        if (i >= c->node.workers)
-            unlink(path);
-        kept += bytes_of(path);
+        unlink(path);
     }
     snprintf(path, sizeof path, "%s/status.seg", dir);
     unlink(path);

@@ -57,12 +57,13 @@ static void too_little_room_is_reported_with_the_directory_and_the_sizes(void **
              (unsigned)((needed + MIB - 1) / MIB));
     assert_non_null(strstr(error, want));
 
-    /* What a run with more workers has left behind is removed. */
+    /* What the workers of the last run have left behind is removed. */
     assert_true(exists("mail-0.seg", O_CREAT) && exists("worker-16.seg", O_CREAT) &&
-                exists("ring.seg", O_CREAT));
+                exists("worker-0.seg", O_CREAT) && exists("ring.seg", O_CREAT));
     free_bytes = needed;
     assert_int_equal(runtime_space_prepare(&conf, error, sizeof error), 0);
-    assert_false(exists("mail-0.seg", 0) || exists("worker-16.seg", 0));
+    assert_false(exists("mail-0.seg", 0) || exists("worker-16.seg", 0) ||
+                 exists("worker-0.seg", 0));
     assert_true(exists("ring.seg", 0));
     kit_remove_dir();
 }
