@@ -62,6 +62,8 @@ static bool extend_chain(struct archiver *w, struct point *p, const struct sched
                                             schedule_wait_us(&w->schedule) / 1000 + CLOCK_SKEW_MS;
     }
     p->has_field_expiry |= from->has_field_expiry;
+    if (from->has_batches)
+        p->format = POINT_FORMAT_BATCHES;
     if (copy->chain == POINT_USERS)
         p->users_state = from->users_state;
     return true;
@@ -90,7 +92,7 @@ static bool begin_point(struct archiver *w, struct point *p)
                         .db0_linearizable = job->db0_linearizable,
                         .has_field_expiry = w->last.has_field_expiry,
                         .users_state = w->last.users_state,
-                        .format = POINT_FORMAT_INDEPENDENT,
+                        .format = max_u64(w->last.format, POINT_FORMAT_INDEPENDENT),
                         .open_from = w->last.number + 2,
                         .cluster = slice_str(job->cluster)};
     for (uint32_t chain = 0; chain < POINT_CHAINS; chain++)

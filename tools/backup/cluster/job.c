@@ -390,6 +390,7 @@ bool job_verify_file(struct job *job, const struct archive_file *file)
 {
     struct archive_stream stream;
     struct slice records;
+    uint64_t bytes_before = job->progress.bytes;
     bool ok = archive_read_begin(&stream, &job->archive, file);
 
     while (ok && (ok = archive_read(&stream, &records)) && records.len > 0) {
@@ -399,7 +400,7 @@ bool job_verify_file(struct job *job, const struct archive_file *file)
             job->archive.packs->storage->unreachable = true; /* it is no damage */
         ok = rc == 0 || archive_fail(&job->archive, stream.name, "%s",
                                      rc == -ERR_NOMEM ? "out of memory" : "a record is malformed");
-        job->progress.done = job->progress.bytes += records.len;
+        job->progress.done = job->progress.bytes = bytes_before + stream.file.bytes;
         progress_show(&job->progress);
     }
     job->progress.keys += file->is_change ? 0 : file->keys;

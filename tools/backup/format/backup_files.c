@@ -273,6 +273,8 @@ static int format_users(const struct archive *a, struct buf *text)
 
 static int version_of(const struct archive *a)
 {
+    if (a->has_batches)
+        return ARCHIVE_VERSION_BATCHES;
     if (a->has_field_expiry)
         return ARCHIVE_VERSION_FIELDS;
     for (uint32_t i = 0; i < a->count; i++)
@@ -438,12 +440,13 @@ static bool check_manifest(struct archive *a, const char *text, size_t len)
     if (strcmp(text + body, expected) != 0)
         return archive_fail(a, ARCHIVE_MANIFEST,
                             "wrong checksum: the file is truncated or altered");
-    if (version < ARCHIVE_VERSION || version > ARCHIVE_VERSION_FIELDS)
+    if (version < ARCHIVE_VERSION || version > ARCHIVE_VERSION_BATCHES)
         return archive_fail(
             a, ARCHIVE_MANIFEST,
             "the backup has format %lu, and this version of clockwise reads formats %d to %d",
-            version, ARCHIVE_VERSION, ARCHIVE_VERSION_FIELDS);
+            version, ARCHIVE_VERSION, ARCHIVE_VERSION_BATCHES);
     a->has_field_expiry = version == ARCHIVE_VERSION_FIELDS;
+    a->has_batches = version == ARCHIVE_VERSION_BATCHES;
     parse_manifest(a, text);
     bool valid = files_are_consistent(a) && format_manifest(a, &again) == 0 &&
                  slice_equal(buf_slice(&again), slice_of(text, len));

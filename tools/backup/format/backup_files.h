@@ -3,15 +3,17 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_FORMAT_BACKUP_FILES_H
 #define CLOCKWISE_TOOLS_BACKUP_FORMAT_BACKUP_FILES_H
 
-#include "base/buf.h"
+#include "base/row_batch.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_effects.h"
 #include "tools/backup/format/pack.h"
 #include "tools/backup/format/user_list.h"
 
 /* A backup has the oldest format that can hold it. */
-#define ARCHIVE_VERSION        1
-#define ARCHIVE_VERSION_SHARDS 2
-#define ARCHIVE_VERSION_FIELDS 3 /* a hash field has an expiry */
+#define ARCHIVE_VERSION         1
+#define ARCHIVE_VERSION_SHARDS  2
+#define ARCHIVE_VERSION_FIELDS  3 /* a hash field has an expiry */
+#define ARCHIVE_VERSION_BATCHES 4 /* a block holds a row batch */
 
 #define ARCHIVE_MANIFEST   "MANIFEST"
 #define ARCHIVE_USERS_FILE "users.acl"
@@ -78,7 +80,7 @@ struct archive {
     uint32_t databases;
     bool db0_linearizable;
     bool partial; /* acknowledged writes may be missing */
-    bool has_field_expiry;
+    bool has_field_expiry, has_batches;
     uint32_t count;
     struct archive_file *files; /* the shards of a database follow each other, in their order */
 
@@ -139,6 +141,7 @@ struct archive_stream {
     int fd;
     struct pack_stream packed; /* in place of `fd` */
     struct buf block;          /* what archive_read() has read */
+    struct buf expanded;       /* the records of its batch */
 };
 
 /* Create a file, or empty it. Only the fields of `file` that name it are set. Call archive_stream_close() in either case. */
@@ -146,6 +149,9 @@ bool archive_write_begin(struct archive_stream *s, struct archive *a, struct arc
 
 /* Write whole records as one block. */
 bool archive_write(struct archive_stream *s, struct slice records);
+
+/* Write a row batch as one block (batch_block.h). */
+bool archive_write_batch(struct archive_stream *s, struct slice batch);
 
 /* Sync the file, and enter s->file in the manifest. */
 bool archive_write_end(struct archive_stream *s);
@@ -158,8 +164,29 @@ bool archive_read_begin(struct archive_stream *s, struct archive *a,
                         const struct archive_file *file);
 
 /* Read the next block, and verify its checksum and the structure of its records. *records is empty at the end,
- * and valid until the next call. */
+ * and valid until the next call. A row batch comes as plain records, so this also verifies each compressed value. */
 bool archive_read(struct archive_stream *s, struct slice *records);
+
+/* A block as it is stored. At most one of the two has content. */
+struct archive_block {
+    struct slice records;
+    struct row_batch batch; /* puts, with the keys that their records would have */
+    uint64_t plain_bytes;   /* 0 at the end of the file */
+};
+
+/* As archive_read(), for a file that has passed it: a batch of rows keeps its compressed values, which are not verified again.
+ *
+ * Objects always come as records. A stored object has its version inside the compressed bytes, and a restore must change that. */
+bool archive_read_stored(struct archive_stream *s, struct archive_block *block);
+
+struct archive_row {
+    enum data_effect_kind kind;
+    struct slice key;
+    struct stored_value value; /* plain if it comes from a record */
+};
+
+/* Remove the first row from a block of either form. False if there is none. */
+bool archive_take_row(struct archive_block *block, struct archive_row *row);
 
 void archive_stream_close(struct archive_stream *s);
 

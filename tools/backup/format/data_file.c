@@ -3,11 +3,12 @@
 #include "tools/backup/format/backup_files.h"
 
 #include "base/check.h"
+#include "base/err.h"
 #include "base/hash.h"
 #include "base/paths.h"
 #include "core/available/object/object_backup.h"
-#include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/value/data_restore.h"
+#include "tools/backup/format/batch_block.h"
 #include "tools/backup/format/member_record.h"
 
 #include <errno.h>
@@ -56,6 +57,7 @@ void archive_stream_close(struct archive_stream *s)
         close(s->fd);
     s->fd = -1;
     buf_free(&s->block);
+    buf_free(&s->expanded);
     pack_stream_free(&s->packed);
 }
 
@@ -80,6 +82,19 @@ bool archive_take_object(struct slice *records, struct archive_object *object)
         return false;
     object->type = records->data[0];
     *records = rest;
+    return true;
+}
+
+bool archive_take_row(struct archive_block *block, struct archive_row *row)
+{
+    struct data_effect record;
+
+    row->kind = DATA_EFFECT_PUT;
+    if (block->batch.rows > 0)
+        return row_batch_next(&block->batch, &row->key, &row->value);
+    if (data_effects_next(&block->records, &record) != 0)
+        return false;
+    *row = (struct archive_row){record.kind, record.row.key, stored_value_plain(record.row.value)};
     return true;
 }
 
@@ -125,6 +140,17 @@ bool archive_write(struct archive_stream *s, struct slice records)
     if (s->fd >= 0)
         sync_file_range(s->fd, (off_t)(s->file.bytes - records.len), 0, SYNC_FILE_RANGE_WRITE);
     return true;
+}
+
+bool archive_write_batch(struct archive_stream *s, struct slice batch)
+{
+    ASSERT(s->file.kind <= ARCHIVE_ROWS && batch.len > 0);
+    s->archive->has_batches = true;
+    buf_clear(&s->block);
+    if (buf_append(&s->block, &(uint8_t){BATCH_BLOCK_MARK}, 1) != 0 ||
+        buf_append(&s->block, batch.data, batch.len) != 0)
+        return fail_errno(s, "write", ENOMEM);
+    return archive_write(s, buf_slice(&s->block));
 }
 
 bool archive_write_end(struct archive_stream *s)
@@ -241,7 +267,7 @@ static bool check_rows(struct archive_stream *s, struct slice records)
     struct data_effect record;
 
     while (records.len > 0) {
-        if (data_effects_next(&records, &record) != 0)
+        if (data_effects_next(&records, &record) != 0 || record.kind > DATA_EFFECT_DELETE)
             return fail_block(s, "is malformed");
         if (record.row.key.data[0] > DATA_RESTORE_SCRIPT)
             return fail_block(s, "has a kind of row that needs a newer version of clockwise");
@@ -270,13 +296,37 @@ static bool check_records(struct archive_stream *s, struct slice records)
     return s->file.kind == ARCHIVE_OBJECTS ? check_objects(s, records) : check_rows(s, records);
 }
 
-bool archive_read(struct archive_stream *s, struct slice *records)
+/* block->records is what a batch block holds. Replace it by the batch, or by its records. */
+static bool open_batch(struct archive_stream *s, bool expands, struct archive_block *block)
+{
+    bool objects = s->file.kind == ARCHIVE_OBJECTS;
+    struct row_batch batch;
+    int rc = row_batch_open(&batch, slice_of(block->records.data + 1, block->records.len - 1));
+
+    if (rc == -ERR_VERSION)
+        return fail_block(s, "has a row batch that needs a newer version of clockwise");
+    if (rc != 0 || batch.rows == 0 || batch.plain_bytes > BLOCK_MOST)
+        return fail_block(s, "has a malformed row batch");
+    if (!expands && !objects && !batch_block_has_extents(batch)) {
+        *block = (struct archive_block){.batch = batch, .plain_bytes = batch.plain_bytes};
+        return true;
+    }
+    buf_clear(&s->expanded);
+    rc = objects ? batch_block_expand_objects(batch, &s->expanded)
+                 : batch_block_expand_rows(batch, &s->expanded);
+    *block = (struct archive_block){buf_slice(&s->expanded), .plain_bytes = buf_len(&s->expanded)};
+    if (rc == -ERR_NOMEM)
+        return fail_errno(s, "read", ENOMEM);
+    return (rc == 0 && block->plain_bytes > 0) || fail_block(s, "has a malformed row batch");
+}
+
+static bool read_block(struct archive_stream *s, bool expands, struct archive_block *block)
 {
     uint64_t left = s->expected->bytes - s->file.bytes;
     bool objects = s->file.kind == ARCHIVE_OBJECTS;
     uint8_t head[BLOCK_HEAD];
 
-    *records = slice_of(NULL, 0);
+    *block = (struct archive_block){0};
     if (left == 0)
         return (s->file.checksum == s->expected->checksum &&
                 (!objects || s->file.is_change || s->file.keys == s->expected->keys)) ||
@@ -296,9 +346,25 @@ bool archive_read(struct archive_stream *s, struct slice *records)
     s->file.checksum = hash64_seed(to, len, s->file.checksum);
     if (s->file.checksum != load_le64(head + 4))
         return fail_block(s, "has a wrong checksum: the file is altered");
-    if (!check_records(s, slice_of(to, len)))
+    *block = (struct archive_block){slice_of(to, len), .plain_bytes = len};
+    if (s->file.kind <= ARCHIVE_ROWS && to[0] == BATCH_BLOCK_MARK && !open_batch(s, expands, block))
+        return false;
+    if (!check_records(s, block->records))
         return false;
     s->file.bytes += sizeof head + len;
-    *records = slice_of(to, len);
     return true;
+}
+
+bool archive_read(struct archive_stream *s, struct slice *records)
+{
+    struct archive_block block;
+    bool ok = read_block(s, true, &block);
+
+    *records = ok ? block.records : slice_of(NULL, 0);
+    return ok;
+}
+
+bool archive_read_stored(struct archive_stream *s, struct archive_block *block)
+{
+    return read_block(s, false, block);
 }

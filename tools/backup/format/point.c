@@ -72,7 +72,7 @@ bool point_decode(struct slice bytes, struct point *p)
     p->format = (flags >> 1) + 1;
     p->open_from = p->number + 1;
     p->open_sets = slice_str("");
-    bool ok = p->format <= POINT_FORMAT_INDEPENDENT && varint_take_string(rest, &p->cluster) &&
+    bool ok = p->format <= POINT_FORMAT_BATCHES && varint_take_string(rest, &p->cluster) &&
               p->cluster.len < LIMIT_NAME && p->databases <= LIMIT_DATABASES &&
               p->users_state <= ARCHIVE_USERS_ALL &&
               (is_joint(p) || (TAKE(p->open_from) && varint_take_string(rest, &p->open_sets)));

@@ -12,8 +12,8 @@ enum { POINT_SCRIPTS = LIMIT_DATABASES, POINT_USERS, POINT_CHAINS };
 
 #define POINT_ALL_CHAINS ((1u << POINT_CHAINS) - 1)
 
-/* In format 1, which is only read, all chains of a point were copied together. */
-enum { POINT_FORMAT_JOINT = 1, POINT_FORMAT_INDEPENDENT = 2 };
+/* In format 1, which is only read, all chains of a point were copied together. Format 3 is format 2 in an archive with row batches. */
+enum { POINT_FORMAT_JOINT = 1, POINT_FORMAT_INDEPENDENT = 2, POINT_FORMAT_BATCHES = 3 };
 
 struct point_chain {
     uint64_t previous; /* the last earlier point with files that this one needs, or 0 */

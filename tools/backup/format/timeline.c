@@ -100,7 +100,7 @@ static bool decode_file(struct storage *s, const char *name, struct buf *bytes, 
 {
     const uint8_t *p = buf_head(bytes);
 
-    if (load_le32(p + CHECKED_FROM) > POINT_FORMAT_INDEPENDENT) {
+    if (load_le32(p + CHECKED_FROM) > POINT_FORMAT_BATCHES) {
         s->unreachable = true;
         return storage_fail(s, TIMELINE_FOLDER, name,
                             "the file needs a newer version of clockwise");
