@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/row_batch.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
@@ -381,6 +382,25 @@ void data_txn_put(struct data_txn *txn, struct slice key, const struct slice *pa
 void data_txn_delete(struct data_txn *txn, struct slice key)
 {
     change_row(txn, DATA_EFFECT_DELETE, key, NULL, 0);
+}
+
+void data_txn_put_batch(struct data_txn *txn, struct slice batch)
+{
+    struct row_batch rows;
+    struct stored_value stored;
+    struct slice key, value;
+    struct buf plain = {0};
+    int rc = row_batch_open(&rows, batch);
+
+    if (rc == 0 && rows.rows > 0 &&
+        (rows.first.data[0] <= DATA_SPACE_STATE || rows.last.data[0] >= DATA_ROW_HOST))
+        rc = -ERR_FORMAT;
+    while (rc == 0 && txn->error == 0 && row_batch_next(&rows, &key, &stored) &&
+           (rc = stored_value_expand(&stored, &plain, &value)) == 0)
+        data_txn_put(txn, key, &value, 1);
+    buf_free(&plain);
+    if (rc != 0)
+        data_txn_fail(txn, rc == -ERR_NOMEM ? rc : -ERR_FORMAT);
 }
 
 uint64_t data_txn_revision(struct data_txn *txn)

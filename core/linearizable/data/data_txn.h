@@ -98,6 +98,18 @@ size_t data_txn_row_size(struct data_txn *txn, struct slice key);
 void data_txn_put(struct data_txn *txn, struct slice key, const struct slice *parts, size_t count);
 void data_txn_delete(struct data_txn *txn, struct slice key);
 
+/* Put all rows of a row batch (base/row_batch.h) as one effect, whose values stay compressed from here to each replica's runs.
+ *
+ *   - It means its puts. Later reads see the rows at once, and they may replace, or be replaced by, any others. A read of one
+ *     decompresses it, so avoid a lookup for each row. Batches are cheapest if each follows the last one's keys.
+ *   - The keys are whole row keys below DATA_ROW_HOST. They are not the state row, and no client can read them yet: waiters,
+ *     the change stream and client tracking learn nothing of them.
+ *   - The batch should have about ROW_BATCH_BYTES, and may have LIMIT_DATA_ROW. It is copied. Put a few rows singly instead.
+ *   - A malformed batch fails the transaction with -ERR_FORMAT. No value is decompressed, and a bad one would later count as
+ *     damage on all replicas. So the caller must have expanded each value that no member has written.
+ *   - The caller needs no protocol gate. Until all members speak PROTOCOL_ROW_BATCHES, the rows are logged as single puts. */
+void data_txn_put_batch(struct data_txn *txn, struct slice batch);
+
 /* Call this after a change of txn->state alone. data_end() saves the state only after other changes. */
 void data_txn_save_state(struct data_txn *txn);
 
