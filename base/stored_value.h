@@ -1,7 +1,9 @@
 /* A value as the store keeps it, and as a copy moves it. Pure.
  *
  * Its bytes are the value itself, or its first STORED_PLAIN_PREFIX bytes and a Zstandard frame of the rest. Outside of this module,
- * row_batch.h and store/runs/, pass the structure on whole, and read only its lengths. */
+ * row_batch.h and store/runs/, pass the structure on whole, and read only its lengths.
+ *
+ * If the value's start has grown since the compression, 0xff, a count(1) and so many more plain bytes precede the frame. */
 #ifndef CLOCKWISE_BASE_STORED_VALUE_H
 #define CLOCKWISE_BASE_STORED_VALUE_H
 
@@ -35,5 +37,10 @@ int stored_value_decompress(const struct stored_value *v, uint8_t *out);
 
 /* The plain bytes: the value's own, or else the content of `scratch`. -ERR_CORRUPT, also if the summary differs, or -ERR_NOMEM. */
 int stored_value_expand(const struct stored_value *v, struct buf *scratch, struct slice *plain);
+
+/* How to store `edited`, which differs from the verified value *v only in its first `start` bytes. It keeps the compressed bytes
+ * if it can, and is plain otherwise. The result borrows `edited` and `scratch`. It needs PROTOCOL_ROW_BATCHES. */
+struct stored_value stored_value_edit(const struct stored_value *v, struct slice edited,
+                                      size_t start, size_t summary_len, struct buf *scratch);
 
 #endif
