@@ -1,7 +1,6 @@
 /* See stored_value.h. */
 #include "base/stored_value.h"
 
-#include "base/compress.h"
 #include "base/err.h"
 #include "base/number.h"
 
@@ -27,7 +26,8 @@ int stored_value_decompress(const struct stored_value *v, uint8_t *out)
     struct slice more, frame = find_frame(v, &more);
 
     out = mempcpy(mempcpy(out, v->bytes.data, STORED_PLAIN_PREFIX), more.data, more.len);
-    return compress_decode(frame, out, v->plain_len - STORED_PLAIN_PREFIX - more.len);
+    return compress_decode_with(v->dictionary, frame, out,
+                                v->plain_len - STORED_PLAIN_PREFIX - more.len);
 }
 
 struct stored_value stored_value_edit(const struct stored_value *v, struct slice edited,

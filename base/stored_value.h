@@ -8,6 +8,7 @@
 #define CLOCKWISE_BASE_STORED_VALUE_H
 
 #include "base/buf.h"
+#include "base/compress.h"
 
 enum {
     /* Both engines begin a value with the user's key. A salvage can thus name the key of a value that it has lost. */
@@ -20,6 +21,7 @@ struct stored_value {
     size_t plain_len;
     struct slice bytes;
     struct slice summary; /* a copy of the first plain bytes for readers of keys, or empty */
+    struct dictionary dictionary; /* that the frame needs, if any; valid as long as the bytes */
 };
 
 static inline struct stored_value stored_value_plain(struct slice value)
@@ -32,7 +34,7 @@ static inline bool stored_value_is_compressed(const struct stored_value *v)
     return v->bytes.len < v->plain_len;
 }
 
-/* Write the plain_len bytes of a compressed value. Errors as of compress_decode(). */
+/* Write the plain_len bytes of a compressed value. Errors as of compress_decode_with(). */
 int stored_value_decompress(const struct stored_value *v, uint8_t *out);
 
 /* The plain bytes: the value's own, or else the content of `scratch`. -ERR_CORRUPT, also if the summary differs, or -ERR_NOMEM. */

@@ -92,8 +92,9 @@ int packed_value_copy_tail(struct run_source *s, const struct packed_value *p, u
 static inline struct stored_value packed_value_stored(const struct packed_value *p,
                                                       const uint8_t *bytes)
 {
-    return (struct stored_value){p->plain_len, slice_of(bytes, packed_value_stored_len(p)),
-                                 p->summary};
+    return (struct stored_value){.plain_len = p->plain_len,
+                                 .bytes = slice_of(bytes, packed_value_stored_len(p)),
+                                 .summary = p->summary};
 }
 
 /* Turn the stored bytes of a compressed value into p->plain_len bytes. Errors as of compress_decode(). */
