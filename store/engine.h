@@ -1,10 +1,11 @@
 /* Inside of struct store, shared by store.c, records.c, writeback.c, stuck.c, repair.c, recover.c, preload.c,
- * compact.c, idle.c, summary.c, pages.c, tally.c and scan.c alone. */
+ * compact.c, idle.c, summary.c, pages.c, tally.c, append.c and scan.c alone. */
 #ifndef CLOCKWISE_STORE_ENGINE_H
 #define CLOCKWISE_STORE_ENGINE_H
 
 #include "base/log.h"
 #include "core/space_state.h"
+#include "store/append.h"
 #include "store/buffer/old_rows.h"
 #include "store/compact.h"
 #include "store/flush/flusher.h"
@@ -62,8 +63,10 @@ struct store {
         uint32_t *partition; /* ring of s->partitions */
         bool *has;           /* by partition: each is in it once at most */
         uint32_t first, count;
-    } asked;               /* to be flushed whatever their age: store_flush() */
-    struct vnode *readers; /* vnodes whose reader holds a snapshot */
+    } asked;                /* to be flushed whatever their age: store_flush() */
+    struct vnode *readers;  /* vnodes whose reader holds a snapshot */
+    struct append *appends; /* oldest first */
+    uint64_t *removed_lsn;  /* by partition: see append_note_removal() */
     struct preload preload;
     struct compact compact;
     uint32_t expiry_at;    /* partition to look at next */
@@ -126,6 +129,9 @@ int engine_init(struct store *s, const struct store_conf *conf);
 /* Close all vnodes and free what engine_init() made. */
 void engine_fini(struct store *s);
 
+/* Make the event descriptor readable. From any thread. */
+void engine_wake(void *store);
+
 /* Put a vnode into the table, opening it. As store_vnode_open(). */
 int engine_open_vnode(struct store *s, uint32_t partition, bool create);
 
@@ -161,7 +167,9 @@ void engine_collect(struct store *s, struct vnode *v);
 /* Have the map of its file hold what a flush may write. Only where readers have been reset
  * (lmdb_env_make_room()). */
 void engine_make_room(struct vnode *v);
-/* That and engine_submit(), for other work that may merge sorted runs. */
+/* How large its map must be for a job that writes so many bytes. */
+uint64_t engine_map_bytes(const struct vnode *v, uint64_t fresh_bytes);
+/* engine_make_room() and engine_submit(), for other work that may merge sorted runs. */
 void engine_submit_with_room(struct store *s, struct vnode *v, unsigned todo);
 
 /* Replay this worker's journal into live buffers, flushing when they are full; r describes the

@@ -101,6 +101,8 @@ static int apply_to_vnode(struct store *s, struct vnode *v, const struct journal
         memcpy(pos.b, payload.data, sizeof pos.b);
         err = engine_buffer_object(v, &pos,
                                    slice_of(payload.data + sizeof pos, payload.len - sizeof pos));
+        if (err == 0 && engine_show(v->live.written, &payload) == -ERR_NOTFOUND)
+            append_note_removal(s, v->partition);
         break;
     case JOURNAL_HINT_ADD:
     case JOURNAL_HINT_REMOVE:
@@ -132,6 +134,8 @@ static int apply(void *arg, const struct journal_record *record, struct slice pa
         return 0;
     if (record->partition >= s->partitions)
         return -ERR_INVAL;
+    if (record->type == JOURNAL_DROP)
+        append_note_removal(s, record->partition);
     if (s->vnodes[record->partition] == NULL) {
         err = vnode_find(s->data_dir, record->partition);
         if (err == 0)

@@ -26,7 +26,7 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
     *out = (struct store_vnode_state){
         .id = v->id,
         .generation = s->first_generation + v->writes,
-        .flushing = v->asked || s->asked.has[partition],
+        .flushing = v->asked || s->asked.has[partition] || append_is_pending(s, partition),
         .last_write_ms = v->last_write_ms,
         .late_ms = v->late_ms,
         .root = v->root,
@@ -232,8 +232,10 @@ int store_remove(struct store *s, uint32_t partition, const struct position *pos
     err = bucket_void(key, &s->nothing);
     if (err != 0)
         return err;
-    return store_put(s, partition, pos, slice_of(buf_head(&s->nothing), buf_len(&s->nothing)), true,
-                     lsn);
+    err = store_put(s, partition, pos, buf_slice(&s->nothing), true, lsn);
+    if (err == 0)
+        append_note_removal(s, partition);
+    return err;
 }
 
 int store_verify(struct store *s, uint32_t partition, const struct position *pos, unsigned what)

@@ -257,6 +257,13 @@ static bool exceeds_map_size(const struct store *s, const struct vnode *v, size_
     return used_bytes(v) + bytes + headroom > s->conf.map_bytes;
 }
 
+bool room_is_ample(struct store *s, const struct vnode *v, uint64_t bytes)
+{
+    const uint64_t most = needs(v, bytes) + merge_bytes(v);
+
+    return ask(s, most) == SPACE_OPEN && !is_filling(s) && !exceeds_map_size(s, v, most);
+}
+
 bool room_partition_is_full(const struct store *s, const struct vnode *v)
 {
     return v->at_map_size || exceeds_map_size(s, v, 0);

@@ -12,6 +12,9 @@ bool room_for_any(struct store *s, size_t bytes);
 /* May they be taken for this one, whose file may have free pages? 0, -ERR_DISKFULL, or -ERR_BUSY until a flush. */
 int room_for(struct store *s, const struct vnode *v, size_t bytes);
 
+/* May an append take so many bytes? It leaves the last room of the disk and of storage.map_size to buffered writes. */
+bool room_is_ample(struct store *s, const struct vnode *v, uint64_t bytes);
+
 /* A delete finds no room in the buffers or the journal. Hurry the flushes, and return -ERR_BUSY until they have stopped making
  * progress. Then return -ERR_DISKFULL. */
 int room_await(struct store *s);

@@ -23,10 +23,9 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-/* Wake the loop if it asked for it. Called by both threads. */
-static void wake_loop(void *arg)
+void engine_wake(void *store)
 {
-    struct store *s = arg;
+    struct store *s = store;
     uint64_t one = 1;
 
     if (!atomic_exchange(&s->armed, false))
@@ -97,9 +96,10 @@ int engine_init(struct store *s, const struct store_conf *conf)
     s->loaded = calloc(s->partitions, sizeof *s->loaded);
     s->asked.partition = calloc(s->partitions, sizeof *s->asked.partition);
     s->asked.has = calloc(s->partitions, sizeof *s->asked.has);
+    s->removed_lsn = calloc(s->partitions, sizeof *s->removed_lsn);
     s->vnode_conf.ruins = calloc(s->partitions, sizeof *s->vnode_conf.ruins);
     if (s->vnodes == NULL || s->vnode_conf.ruins == NULL || s->open == NULL || s->loaded == NULL ||
-        s->asked.partition == NULL || s->asked.has == NULL ||
+        s->asked.partition == NULL || s->asked.has == NULL || s->removed_lsn == NULL ||
         commits_open(&s->vnode_conf.commits, s->partitions) != 0)
         return -ERR_NOMEM;
     file_path(path, "%s/vnodes", s->data_dir);
@@ -134,6 +134,8 @@ void engine_fini(struct store *s)
     free(s->loaded);
     free(s->asked.partition);
     free(s->asked.has);
+    free(s->removed_lsn);
+    append_close(s);
     commits_close(s->vnode_conf.commits);
     buf_free(&s->nothing);
     wbuf_pool_clear(&s->pool);
@@ -144,7 +146,7 @@ void engine_fini(struct store *s)
 static int start_threads(struct store *s, const struct journal_replay *r,
                          const struct commit_client *commit)
 {
-    struct flusher_conf flusher = {s->flush_conf, s->journal_dir, wake_loop, s};
+    struct flusher_conf flusher = {s->flush_conf, s->journal_dir, engine_wake, s};
     struct journal_conf journal = {
         .dir = s->journal_dir,
         .runtime_dir = s->conf.runtime_dir,
@@ -155,7 +157,7 @@ static int start_threads(struct store *s, const struct journal_replay *r,
         .durability = (int)s->conf.durability,
         .next_lsn = r->next_lsn,
         .next_sequence = r->next_sequence,
-        .progress = wake_loop,
+        .progress = engine_wake,
         .need_prepare = need_segment,
         .arg = s,
         .commit = r->copies.unwritten ? (struct commit_client){0} : *commit,
@@ -407,6 +409,7 @@ int store_vnode_drop(struct store *s, uint32_t partition)
         return err;
     commits_forget(s->vnode_conf.commits, partition, v->id);
     journal_append(s->journal, JOURNAL_DROP, partition, none, none, none);
+    append_note_removal(s, partition);
     engine_reset_readers(s);
     engine_drop_live(s, v);
     s->vnodes[partition] = NULL;

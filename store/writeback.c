@@ -172,12 +172,15 @@ void engine_freeze(struct store *s, struct vnode *v)
     s->flushing_bytes += vnode_frozen_bytes(v);
 }
 
+uint64_t engine_map_bytes(const struct vnode *v, uint64_t fresh_bytes)
+{
+    return ROOM_TIMES * (v->file_bytes + fresh_bytes);
+}
+
 void engine_make_room(struct vnode *v)
 {
-    uint64_t fresh = vnode_frozen_bytes(v);
-
     if (v->env != NULL)
-        lmdb_env_make_room(v->env, ROOM_TIMES * (v->file_bytes + fresh));
+        lmdb_env_make_room(v->env, engine_map_bytes(v, vnode_frozen_bytes(v)));
 }
 
 static void collect_relocked(struct store *s, struct vnode *v)
@@ -204,6 +207,11 @@ void engine_collect(struct store *s, struct vnode *v)
     }
     if (w->renewed || w->todo & (VNODE_WIPE | VNODE_REPLACE))
         tally_forget(v);
+    if (w->purged + w->corrupt > 0 || w->todo & (VNODE_REPLACE | VNODE_REBUILD) ||
+        (w->renewed && !(w->todo & (VNODE_RENEW | VNODE_NEW_ID))))
+        append_note_removal(s, v->partition);
+    if (w->todo == VNODE_APPEND)
+        append_collect(s, v);
     if (w->space != RUNS_SPACE_AMPLE)
         v->wants_backfill = false; /* the next key scan asks again */
     v->wants_split = w->split.is_due && w->err == 0;
@@ -264,8 +272,8 @@ void engine_collect(struct store *s, struct vnode *v)
     v->standing = w->meta.standing;
     v->horizon_ms = w->meta.horizon_ms;
     s->stats.tombstones_purged += w->purged;
-    if (w->todo &
-        (VNODE_FLUSH | VNODE_RENEW | VNODE_REPLACE | VNODE_EXPIRE | VNODE_PURGE | VNODE_WIPE))
+    if (w->todo & (VNODE_FLUSH | VNODE_RENEW | VNODE_REPLACE | VNODE_EXPIRE | VNODE_PURGE |
+                   VNODE_WIPE | VNODE_APPEND))
         vnode_publish_root(v);
 }
 
@@ -539,10 +547,13 @@ void store_turn(struct store *s, uint64_t now_mono_us, uint64_t now_ms)
             engine_submit(s, v, 0);
         else if (v->want & VNODE_FLUSH)
             stuck_move_on(s, v);
+        else if (v->work.todo != VNODE_APPEND) /* appends and flushes take turns */
+            append_start(s, v);
     }
     if (any)
         release_journal(s);
     start_flushes(s);
+    append_turn(s);
     look_for_expired(s);
     summary_turn(s);
     compact_turn(s);
@@ -559,7 +570,7 @@ static bool is_awaited(const struct store *s)
     for (uint32_t i = 0; i < s->flushing_count; i++)
         if (s->flushing[i]->awaited)
             return true;
-    return false;
+    return s->appends != NULL;
 }
 
 /* How much of the CPU the flush thread is to have. */

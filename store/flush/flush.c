@@ -134,7 +134,8 @@ static int flush_objects(struct flush *f)
     uint32_t dead;
     int err = 0;
 
-    if (b->count == 0 || (err = flush_convert_ahead(f)) != 0)
+    if (b->count == 0 ||
+        (err = flush_convert_ahead(f, b->count, b->data_bytes, b->data_bytes)) != 0)
         return err;
     f->fills = b->count > 2 * f->v->work.keys;
     f->sorted = malloc(b->count * sizeof *f->sorted);
@@ -278,6 +279,8 @@ static int write_rows(struct flush *f)
     f->records = f->bytes = 0;
     if (w->todo & VNODE_FLUSH)
         err = flush_buffers(f);
+    if (w->todo == VNODE_APPEND && !f->repaired)
+        err = flush_append(f);
     if (err == 0 && w->todo & VNODE_EXPIRE)
         err = flush_expire(f);
     if (err == 0 && w->todo & VNODE_MARK)

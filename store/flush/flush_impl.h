@@ -25,6 +25,7 @@ struct flush {
     struct leaf_change *changes; /* leaves that the open transaction has rewritten */
     uint32_t change_count, change_capacity;
     uint64_t records, bytes;
+    uint64_t expected_rows;   /* of the vnode, after the copy that this job appends to */
     uint64_t disk_free_bytes; /* the most since this job has last punched holes */
     unsigned to_convert;      /* flush_tables_to_convert() at the last commit */
     bool fills;               /* most of what is in the buffer is new to the file */
@@ -101,6 +102,10 @@ int flush_add_to_leaf(struct flush *f, const struct position *pos, struct merkle
 /* Move a row in the indexes by time. */
 int flush_move_times(struct flush *f, const struct position *pos, const struct index_times *before,
                      const struct index_times *after);
+/* Write a bucket that flush_weigh_bucket() has just weighed as `new`. `compressed` is NULL, or its form for vnode_txn_add_stored(). */
+int flush_write_bucket(struct flush *f, const struct position *pos, const struct flush_weight *old,
+                       const struct flush_weight *new, struct slice after,
+                       const struct stored_value *compressed);
 /* Write an entry of the frozen buffer. */
 int flush_write_entry(struct flush *f, const struct wbuf_entry *e);
 /* Does this entry leave nothing alive of its key? */
@@ -123,6 +128,8 @@ int flush_repair(struct flush *f, bool data);
 
 /* After the frozen buffer is written: note whether the vnode has outgrown its Merkle leaves. */
 int flush_split_after_flush(struct flush *f);
+/* Before an append: give a vnode that is still small the leaves for f->expected_rows. */
+int flush_split_ahead(struct flush *f);
 /* One job of VNODE_SPLIT, or all of them. */
 int flush_split_step(struct flush *f);
 int flush_split_all(struct flush *f);
@@ -159,8 +166,8 @@ unsigned flush_tables_to_convert(struct flush *f);
 int flush_convert(struct flush *f, uint64_t rows);
 /* Convert about so many bytes of the data, whatever its size. */
 int flush_convert_data(struct flush *f, uint64_t bytes);
-/* Before the frozen buffer is written: start the conversion that its rows would cause, so that they are written only once. */
-int flush_convert_ahead(struct flush *f);
+/* Start the conversion that so many new rows and bytes would cause, so that they are written only once. This job writes `job_bytes`. */
+int flush_convert_ahead(struct flush *f, uint64_t rows, uint64_t bytes, uint64_t job_bytes);
 int flush_merge(struct flush *f, struct runs_place *range);
 /* Merge the first range that has enough garbage and fits on the disk. */
 int flush_reclaim(struct flush *f);
@@ -176,6 +183,9 @@ int flush_expire(struct flush *f);
 int flush_purge(struct flush *f);
 /* Note where the indexes by time begin. It merges a range if many deleted rows lie before that. */
 int flush_note_next_times(struct flush *f);
+
+/* flush_append.c */
+int flush_append(struct flush *f);
 
 /* flush_compact.c */
 void flush_compact(struct flush *f);

@@ -102,32 +102,42 @@ static int weigh_old(struct flush *f, const struct position *pos, struct slice b
     return 0;
 }
 
-static int write_bucket(struct flush *f, const struct position *pos, const struct flush_weight *old,
-                        struct slice after)
+int flush_write_bucket(struct flush *f, const struct position *pos, const struct flush_weight *old,
+                       const struct flush_weight *new, struct slice after,
+                       const struct stored_value *compressed)
 {
-    struct flush_weight new;
-    int err = flush_weigh_bucket(f, pos, after, &new);
+    struct slice stored =
+        after.len > 0 && compressed == NULL ? bucket_pack(after, &f->reader) : after;
+    int err;
 
-    if (err != 0)
-        check_panic("an object in the write buffer is damaged; check the machine's memory");
-    struct slice stored = after.len > 0 ? bucket_pack(after, &f->reader) : after;
-
-    if ((old->is_large || new.is_large) && (err = flush_write_summary(f, pos, stored)) != 0)
+    if ((old->is_large || new->is_large) && (err = flush_write_summary(f, pos, stored)) != 0)
         return err;
-    if (after.len > 0)
+    if (compressed != NULL)
+        err = vnode_txn_add_stored(&f->txn, flush_position(pos), compressed);
+    else if (after.len > 0)
         err = vnode_txn_put(&f->txn, LMDB_DATA, flush_position(pos), stored, old->exists);
     else
         err = vnode_txn_delete(&f->txn, LMDB_DATA, flush_position(pos), old->exists);
     if (err == 0)
-        err = flush_move_times(f, pos, &old->times, &new.times);
+        err = flush_move_times(f, pos, &old->times, &new->times);
     if (err != 0)
         return err;
-    if (new.is_hidden != old->is_hidden &&
+    if (new->is_hidden != old->is_hidden &&
         (f->hidden.is_known || position_compare(pos, &f->v->work.backfill.next) < 0))
-        f->hidden.rows += new.is_hidden ? 1 : UINT64_MAX;
-    flush_split_note_row(f, pos, old, &new);
+        f->hidden.rows += new->is_hidden ? 1 : UINT64_MAX;
+    flush_split_note_row(f, pos, old, new);
     return flush_add_to_leaf(f, pos,
-                             (struct merkle_leaf){new.sum - old->sum, new.live - old->live});
+                             (struct merkle_leaf){new->sum - old->sum, new->live - old->live});
+}
+
+static int write_bucket(struct flush *f, const struct position *pos, const struct flush_weight *old,
+                        struct slice after)
+{
+    struct flush_weight new;
+
+    if (flush_weigh_bucket(f, pos, after, &new) != 0)
+        check_panic("an object in the write buffer is damaged; check the machine's memory");
+    return flush_write_bucket(f, pos, old, &new, after, NULL);
 }
 
 int flush_replace_bucket(struct flush *f, const struct position *pos, struct slice before,

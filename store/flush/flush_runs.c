@@ -100,20 +100,18 @@ int flush_convert(struct flush *f, uint64_t rows)
     return end_conversion(f, err);
 }
 
-int flush_convert_ahead(struct flush *f)
+int flush_convert_ahead(struct flush *f, uint64_t rows, uint64_t bytes, uint64_t job_bytes)
 {
     const struct runs_stats *file = &f->v->work.runs;
-    const struct wbuf *b = &f->v->frozen;
     /* The buffer may replace the rows of the file, so their sizes do not add up. */
-    bool is_due = file->is_converting ||
-                  runs_policy_converts(b->count, b->data_bytes, f->conf->btree_bytes) ||
+    bool is_due = file->is_converting || runs_policy_converts(rows, bytes, f->conf->btree_bytes) ||
                   runs_policy_converts(file->btree.rows, file->btree.bytes, f->conf->btree_bytes);
 
     if (!is_due || file->is_complete || f->v->work.space != RUNS_SPACE_AMPLE)
         return 0;
-    uint64_t bytes = max_u64(CONVERTED_PER_BYTE * b->data_bytes, CONVERTED_MIN);
+    uint64_t most = max_u64(CONVERTED_PER_BYTE * job_bytes, CONVERTED_MIN);
 
-    return end_conversion(f, flush_convert_data(f, min_u64(bytes, f->conf->convert_bytes)));
+    return end_conversion(f, flush_convert_data(f, min_u64(most, f->conf->convert_bytes)));
 }
 
 int flush_merge(struct flush *f, struct runs_place *range)

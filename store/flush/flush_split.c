@@ -236,6 +236,19 @@ int flush_split_all(struct flush *f)
     return take_steps(f, UINT64_MAX, UINT64_MAX);
 }
 
+int flush_split_ahead(struct flush *f)
+{
+    struct vnode_work *w = &f->v->work;
+    const unsigned bits = merkle_leaf_bits(f->expected_rows, w->meta.leaf_bits);
+
+    if (!f->conf->leaves || w->split.leaves != NULL || bits == w->meta.leaf_bits ||
+        w->keys + w->tombs > STEP_ROWS)
+        return 0;
+    w->split.bits = bits;
+    w->split.leaves = calloc((size_t)1 << bits, sizeof *w->split.leaves);
+    return flush_split_step(f);
+}
+
 /* A bulk load or a rebuild can outrun the background steps. */
 int flush_split_after_flush(struct flush *f)
 {

@@ -130,6 +130,9 @@ enum journal_spares {
  * recycled or removed by journal_prepare(). */
 void journal_release(struct journal *j, uint64_t needed, enum journal_spares spares);
 
+/* No replay will see a record up to this LSN. It is 0 until this run has removed or recycled a segment. */
+uint64_t journal_erased(const struct journal *j);
+
 /* Does a record with this LSN keep the journal from going on? There is no room for another segment, and it
  * lies in the oldest that is still needed. */
 bool journal_is_held(const struct journal *j, uint64_t lsn);

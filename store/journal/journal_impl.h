@@ -74,7 +74,7 @@ struct journal {
     char reserve_path[FILE_PATH];
     uint64_t reserve_bytes; /* of the one that there is, or is to be made */
     pthread_t thread;
-    _Atomic uint64_t durable;
+    _Atomic uint64_t durable, erased;
     _Atomic uint64_t backlog;        /* bytes of the batch */
     _Atomic uint64_t retained_bytes; /* of the segments in `retained` */
 

@@ -119,6 +119,7 @@ static void remove_released(struct journal *j, const struct journal_leisure *lei
         pthread_mutex_unlock(&j->lock);
         sync_manifest(j);
         journal_file_remove(j->dir, old.sequence, leisure);
+        j->erased = old.last_lsn;
         pthread_mutex_lock(&j->lock);
     }
     pthread_mutex_unlock(&j->lock);
@@ -246,6 +247,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
         /* If it stayed while newer segments go, a replay would put its records over newer data. */
         if (err == -ERR_DISKFULL)
             journal_file_remove(j->dir, old.sequence, NULL);
+        j->erased = old.last_lsn;
     } else if (next) {
         err = journal_file_create(&made, j->dir, j->conf.worker, sequence, bytes, &leisure);
     }
@@ -296,6 +298,11 @@ void journal_release(struct journal *j, uint64_t needed, enum journal_spares spa
     pthread_mutex_unlock(&j->lock);
     if (any)
         j->conf.need_prepare(j->conf.arg);
+}
+
+uint64_t journal_erased(const struct journal *j)
+{
+    return j->erased;
 }
 
 bool journal_is_held(const struct journal *j, uint64_t lsn)

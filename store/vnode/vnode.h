@@ -39,6 +39,7 @@
 #ifndef CLOCKWISE_STORE_VNODE_H
 #define CLOCKWISE_STORE_VNODE_H
 
+#include "base/row_batch.h"
 #include "core/available/object/horizon.h"
 #include "store/buffer/page_buffer.h"
 #include "store/compact/compaction.h"
@@ -87,7 +88,17 @@ enum {
     VNODE_RELOCK = 65536,  /* open it again with its lock file; alone */
     /* One job of the pass that adds missing summaries and counts of live rows. */
     VNODE_BACKFILL = 131072,
-    VNODE_SPLIT = 262144, /* one step of the split of its Merkle leaves */
+    VNODE_SPLIT = 262144,  /* one step of the split of its Merkle leaves */
+    VNODE_APPEND = 524288, /* write the batches `appends`; alone */
+};
+
+/* One batch of store/append.h. */
+struct vnode_append {
+    struct vnode_append *next;
+    struct row_batch rows;
+    uint64_t expected_rows;
+    uint8_t *left_out; /* for each row */
+    int error;
 };
 
 /* What the flush thread works on and gives back. */
@@ -125,6 +136,7 @@ struct vnode_work {
     struct lmdb_ruin ruin;     /* VNODE_REPLACE: what was there before */
     int salvage_err;           /* why not all of its sound rows were copied */
     struct lmdb_env *relocked; /* VNODE_RELOCK: the successor of `env`, or NULL */
+    struct vnode_append *appends;
     struct vnode_meta meta;
     struct merkle_leaf *leaves; /* 1 << meta.leaf_bits, as of the newest commit; owned */
     struct vnode_backfill {

@@ -128,6 +128,13 @@ int vnode_txn_delete(struct vnode_txn *t, enum lmdb_db db, struct slice key, boo
     return add_change(t, db, &(struct row_change){key, slice_str(""), existed, false});
 }
 
+int vnode_txn_add_stored(struct vnode_txn *t, struct slice key, const struct stored_value *value)
+{
+    runs_put_stored(t->batch, LMDB_DATA, key, value);
+    runs_count(t->batch, LMDB_DATA, 1);
+    return runs_error(t->batch);
+}
+
 int vnode_txn_clear(struct vnode_txn *t, enum lmdb_db db)
 {
     ASSERT(t->waiting[db].count == 0);

@@ -36,6 +36,9 @@ int vnode_txn_put(struct vnode_txn *t, enum lmdb_db db, struct slice key, struct
                   bool existed);
 int vnode_txn_delete(struct vnode_txn *t, enum lmdb_db db, struct slice key, bool existed);
 
+/* A new row of LMDB_DATA whose place is in the runs. */
+int vnode_txn_add_stored(struct vnode_txn *t, struct slice key, const struct stored_value *value);
+
 /* Before a table's changes: delete all its rows. No change of LMDB_DATA may follow. */
 int vnode_txn_clear(struct vnode_txn *t, enum lmdb_db db);
 

@@ -277,6 +277,15 @@ static int drop(struct job *job, const struct repair_DROP *m, struct repair_DROP
     return rc;
 }
 
+void coord_repair_review_append(struct coord *c, struct row_batch rows, uint8_t *left_out)
+{
+    struct stored_value value;
+    struct slice key;
+
+    for (; large_has_updates(c->large) && row_batch_next(&rows, &key, &value); left_out++)
+        *left_out |= large_has_update_at(c->large, (const struct position *)key.data);
+}
+
 /* Does this worker have the partition? */
 static int check_partition(const struct job *job)
 {

@@ -4,6 +4,7 @@
 #ifndef CLOCKWISE_CORE_COORD_REPAIR_H
 #define CLOCKWISE_CORE_COORD_REPAIR_H
 
+#include "base/row_batch.h"
 #include "core/available/coord/coord.h"
 #include "core/proto/repair.h"
 
@@ -26,5 +27,9 @@
  * disk. Call it again after a fetch, with the same m, done and out. *done is 0 at first, and after an answer. */
 int coord_repair(struct coord *c, const struct repair *m, uint32_t *done, struct buf *out,
                  struct repair *answer, uint64_t *lsn, uint64_t now_us, uint64_t wall_ms);
+
+/* The store has appended these rows (store/append.h). Also mark those as left out that a long command may have found absent, and
+ * would overwrite. */
+void coord_repair_review_append(struct coord *c, struct row_batch rows, uint8_t *left_out);
 
 #endif

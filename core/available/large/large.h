@@ -101,6 +101,7 @@ int large_load_state(struct large *l, const struct page_store *store, const stru
 int large_admit(struct large *l, const struct position *pos, const struct object *old,
                 struct slice next);
 bool large_has_updates(const struct large *l);
+bool large_has_update_at(struct large *l, const struct position *pos);
 
 /* Append the dots of an object's siblings; and does an object cover such a list? */
 int large_list_dots(const struct object *o, struct buf *dots);

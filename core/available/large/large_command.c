@@ -503,6 +503,13 @@ bool large_has_updates(const struct large *l)
     return l->jobs.updates > 0;
 }
 
+bool large_has_update_at(struct large *l, const struct position *pos)
+{
+    const struct large_key *k = large_find(l, pos);
+
+    return k != NULL && k->update != NULL;
+}
+
 int large_command_await_update(struct large *l, const struct position *pos)
 {
     struct large_key *k = large_find(l, pos);
