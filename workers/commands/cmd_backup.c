@@ -6,9 +6,11 @@
 #include "core/available/pages/page.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_place.h"
+#include "core/ring/endpoint.h"
 #include "workers/available/handlers/cmd_mergeable.h"
 #include "workers/available/order/call_key.h"
 #include "workers/catalog/scripts.h"
+#include "workers/client/route.h"
 #include "workers/commands/cmd.h"
 #include "workers/linearizable/database/database.h"
 
@@ -123,6 +125,31 @@ static enum call_result cut(struct call *call)
 }
 
 /* CW.BACKUP. */
+
+/* LEADER n shard */
+static enum call_result reply_leader(struct call *call)
+{
+    const struct engine *e = call->engine;
+    uint32_t database, shard;
+
+    if (!database_argument(call, &database) ||
+        !index_argument(call, 3, engine_shards(e, database), &shard))
+        return CALL_DONE;
+    struct group_id group = group_of_shard(database, shard);
+    uint16_t member = route_master_of(e, group);
+    const struct member *m = &e->view->members[member];
+    uint16_t worker = group_worker_of(group, m->workers);
+    struct resp_out *out = call_out(call);
+
+    if (member == e->view->self && worker == e->worker) {
+        resp_array(out, 0);
+        return CALL_DONE;
+    }
+    resp_array(out, 2);
+    resp_text(out, endpoint_host(m));
+    resp_integer(out, endpoint_worker_port(m, worker));
+    return CALL_DONE;
+}
 
 static enum call_result reply_info(struct call *call)
 {
@@ -331,6 +358,8 @@ enum call_result cmd_cw_backup(struct call *call)
     for (enum backup_request request = BACKUP_PAGE; request <= BACKUP_TREE; request++)
         if (call_is(call, 1, backup_request_name(request)))
             return request_page(call, request);
+    if (call->argc == 4 && call_is(call, 1, "leader"))
+        return reply_leader(call);
     if (call->argc == 4 && call_is(call, 1, "cut"))
         return cut(call);
     if (call_is(call, 1, "database"))

@@ -15,9 +15,10 @@
 #include <stdio.h>
 #include <time.h>
 
-#define INTERFACE  1 /* of CW.BACKUP and CW.RESTORE */
-#define TIMEOUT_MS 60000
-#define PAUSE_NS   200000000
+#define INTERFACE         1 /* of CW.BACKUP and CW.RESTORE */
+#define TIMEOUT_MS        60000
+#define LEADER_CONNECT_MS 2000
+#define PAUSE_NS          200000000
 
 int job_option(struct job *job, int val, const char *argument)
 {
@@ -158,6 +159,39 @@ static bool is_same_ring(const struct job *job, const struct reply *info)
            (job->cluster_id == 0 || (uint64_t)reply_at(info, 10)->number == job->cluster_id) &&
            (job->dcs == 1 ||
             slice_equal(reply_at(reply_at(info, 8), 0)->text, slice_str(job->dc_names[0])));
+}
+
+/* Behind a tunnel or a NAT, the announced address may lead nowhere, or to another cluster. */
+bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct pipeline *p)
+{
+    char host[LIMIT_HOST], port[NUMBER_INT64_SIZE], digits[2][NUMBER_INT64_SIZE];
+    struct resp_client_conf conf = *job->conf;
+    const struct reply *reply;
+
+    /* The login for a Unix socket has no TLS, and must not cross the network. */
+    if (job->lacks_direct_route || job->cluster_id == 0 || conf.socket != NULL)
+        return false;
+    pipeline_command(&job->node, 4,
+                     (struct slice[]){slice_str("CW.BACKUP"), slice_str("LEADER"),
+                                      number_format_int64(database, digits[0]),
+                                      number_format_int64(shard, digits[1])});
+    if (pipeline_read(&job->node, &reply) != 0 || reply_at(reply, 1)->type != REPLY_INTEGER)
+        return false;
+    snprintf(host, sizeof host, "%.*s", (int)reply[1].text.len, (const char *)reply[1].text.data);
+    snprintf(port, sizeof port, "%" PRId64, reply_at(reply, 1)->number);
+    conf.host = host;
+    conf.port = port;
+    conf.timeout_ms = LEADER_CONNECT_MS;
+    pipeline_open(p, &conf);
+    request_info(p);
+    job->lacks_direct_route =
+        pipeline_read(p, &reply) != 0 || !is_same_ring(job, reply) ||
+        (job->gate.token != 0 && gate_call(p, &job->gate, "ENTER", NULL) != 0);
+    if (job->lacks_direct_route)
+        pipeline_close(p);
+    p->client.timeout_ms = job->node.client.timeout_ms;
+    p->max_reply = LIMIT_FRAME;
+    return !job->lacks_direct_route;
 }
 
 static void try_to_reconnect(struct job *job)

@@ -66,7 +66,8 @@ struct job {
     struct pipeline node;
     uint64_t connected_us; /* when job_connect() has opened it */
     uint32_t reconnects;
-    int status; /* the exit status after a failure */
+    bool lacks_direct_route; /* job_open_leader() has failed to connect */
+    int status;              /* the exit status after a failure */
 
     /* The cluster. */
     char cluster[LIMIT_NAME];
@@ -134,6 +135,10 @@ void job_begin_command(struct job *job, const char *name, uint32_t database, uin
 
 /* Open another connection. Close it in either case. */
 bool job_open(struct job *job, struct pipeline *p);
+
+/* Connect to the worker that probably leads a shard, which saves its data a hop. job->node must have no pending reply. It prints
+ * nothing. False, with nothing to close, if that is job->node's own worker or cannot be reached. */
+bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct pipeline *p);
 
 /* Tie a connection to job->gate, so that the node closes it if the restore is aborted. */
 bool job_enter_gate(struct job *job, struct pipeline *p);
