@@ -9,6 +9,7 @@
 #include "core/available/antientropy/census.h"
 #include "ipc/aside.h"
 #include "ipc/child.h"
+#include "shm/board.h"
 #include "shm/node_seg.h"
 #include "shm/pace.h"
 #include "shm/repair_seg.h"
@@ -62,16 +63,15 @@ struct antientropyd {
     /* pace.c */
     struct hist before[LIMIT_WORKERS]; /* of requests, when last looked at */
     struct pace pace;
-    bool may_idle, idle;   /* the scheduling class (base/cpu.h): may be, is the lowest */
-    int competed;          /* looks since it is not */
-    bool cpu_short;        /* workers wait for a CPU */
-    bool moving;           /* at leisure, when last looked at */
-    bool pace_quiet;       /* there were hardly any clients, likewise */
-    uint32_t pace_looks;   /* since it began to move */
-    uint32_t moving_looks; /* likewise, but with the times without clients */
-    uint64_t pace_bytes;   /* that had been exchanged */
-    uint64_t served;       /* requests of coordinators on other nodes, likewise */
-    uint64_t peers_budget; /* while these are many, and clients few */
+    struct copy_budget *copies; /* on the board */
+    struct pace_sample {
+        uint64_t since_us, bytes_before, sync_ms;
+        struct hist requests;
+    } sample;
+    bool may_idle, idle; /* the scheduling class (base/cpu.h): may be, is the lowest */
+    int competed;        /* looks since it is not */
+    bool cpu_short;      /* workers wait for a CPU */
+    bool moving;         /* at leisure, when last looked at */
 
     struct page_traffic pages_out, pages_in;
 
@@ -225,10 +225,8 @@ void census_host_init(struct antientropyd *a);
 int census_host_receive(struct antientropyd *a, struct peer *p, const struct repair *m);
 void census_host_publish(struct antientropyd *a);
 
-/* pace.c: the budget, less while clients have to wait. Every 100 ms. */
-void pace_tick(struct antientropyd *a);
-/* Is a ring change under client load still in its slow start? */
-bool pace_is_gentle(const struct antientropyd *a);
+/* pace.c: the rate of the node's copies, less while clients have to wait. Every 100 ms. */
+void pace_tick(struct antientropyd *a, uint64_t now_us);
 
 /* pages.c: every second; and what the pages leave of repair_bandwidth. */
 void pages_tick(struct antientropyd *a);

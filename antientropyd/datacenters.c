@@ -4,6 +4,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/available/antientropy/remote_gaps.h"
 
 #include <stdlib.h>
@@ -131,7 +132,7 @@ uint64_t datacenters_bandwidth(const struct antientropyd *a)
         share = limit / LEAST_SHARE;
     if (share < LEAST_BYTES)
         share = LEAST_BYTES;
-    return limit == 0 || share > a->pace.budget ? a->pace.budget : share;
+    return min_u64(limit != 0 ? share : UINT64_MAX, a->conf.limits.repair_bandwidth_bytes);
 }
 
 /* ---- ticks ---- */

@@ -116,10 +116,10 @@ static void on_look(void *arg)
     }
     read_ring(a);
     local_tick(a->local);
-    if (!antientropyd_is_resting(a) || looks % SECOND == 0)
-        pace_tick(a);
-    if (pages_spare_bandwidth(a) < a->pace.budget)
-        peers_budget(a->peers, pages_spare_bandwidth(a));
+    if (!antientropyd_is_resting(a) || looks % SECOND == 0 ||
+        a->copies->bytes != a->sample.bytes_before)
+        pace_tick(a, clock_mono_us());
+    peers_budget(a->peers, pages_spare_bandwidth(a));
     peers_remote_budget(a->peers, datacenters_bandwidth(a));
     datacenters_close_gaps(a);
     if (a->view.epoch != 0)
@@ -173,12 +173,17 @@ static void open_segments(struct antientropyd *a)
 {
     static struct node_view node;
     struct node_seg seg;
+    struct board *board;
     const char *dir = a->conf.node.runtime_dir;
     int rc = repair_seg_create(&a->repair, dir, a->child.incarnation, a->conf.cluster.partitions);
 
     if (rc != 0)
         give_up("shared memory", rc, a->repair.segment.why);
     a->counters = &a->repair.body->counters;
+    if ((rc = board_open(&board, dir)) != 0)
+        give_up(BOARD_NAME, rc, "cannot map this file of the runtime directory");
+    a->copies = &board->copies;
+    copy_throttle_attach(a->copies);
     memset(&seg, 0, sizeof seg);
     rc = node_seg_attach(&seg, dir);
     if (rc == 0)

@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/copy_throttle.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "base/mac.h"
@@ -89,6 +90,7 @@ struct peers {
     struct peers_stats stats;
     struct log_limit refusal_log, format_log;
     struct budget local, remote;
+    struct copy_throttle throttle; /* what is received holds back the next requests too */
     struct datacenter_bytes traffic[LIMIT_DATACENTERS]; /* by site */
 };
 
@@ -116,6 +118,7 @@ static void count_bytes(struct peer *p, uint64_t out, uint64_t in)
     p->bytes += out + in;
     s->stats.bytes_out += out;
     s->stats.bytes_in += in;
+    copy_throttle_charge(&s->throttle, out + in, clock_mono_us());
     for (int site = 1; p->datacenter != 0 && site < LIMIT_DATACENTERS; site++)
         if (s->traffic[site].datacenter == p->datacenter) {
             s->traffic[site].out += out;
@@ -379,7 +382,7 @@ static struct budget *budget_of(const struct peer *p)
 
 static bool may_send(struct peers *s, struct budget *b)
 {
-    if (token_bucket_due_us(&b->bucket) <= clock_mono_us())
+    if (max_u64(token_bucket_due_us(&b->bucket), s->throttle.due_us) <= clock_mono_us())
         return true;
     if (!s->pace.armed)
         loop_arm(s->loop, &s->pace, loop_now_us(s->loop) + PACE_US, on_pace, s);

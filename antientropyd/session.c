@@ -163,10 +163,7 @@ static bool has_to_wait(struct antientropyd *a, uint32_t partition, const struct
 
 static uint32_t concurrency(const struct antientropyd *a, bool remote)
 {
-    if (remote)
-        return datacenters_concurrency(a);
-    /* Before each comparison buffers are copied or written back. A ring change at leisure spares clients more than one. */
-    return pace_is_gentle(a) ? 1 : a->conf.limits.repair_concurrency;
+    return remote ? datacenters_concurrency(a) : a->conf.limits.repair_concurrency;
 }
 
 static struct session *take_slot(struct antientropyd *a, bool ours, bool remote)
@@ -764,7 +761,9 @@ static int serve(struct antientropyd *a, struct peer *p, const struct repair_OPE
 static uint64_t window_of(const struct session *s)
 {
     const struct antientropyd *a = s->owner;
-    uint64_t bandwidth = s->remote ? datacenters_bandwidth(a) : a->pace.budget, sharers = 1;
+    uint64_t bandwidth =
+        s->remote ? datacenters_bandwidth(a) : a->conf.limits.repair_bandwidth_bytes;
+    uint64_t sharers = 1;
 
     if (!peer_is_far(s->peer))
         return 0;

@@ -12,16 +12,19 @@
  *   pause            a worker that learns of a pause of the cluster, nothing: each worker confirms a pause itself
  *                    or of its end (workers/worker_pause.c)
  *   pause_inquiry    worker 0 (enum board_inquiry)                  writes that wait a little longer
+ *   copies           each copy adds its bytes, and antientropyd     a step at the last rate
+ *                    sets the rate (base/copy_throttle.h)
  *   bells[c].from    a producer sets its bit after its ring's tail; one look at an empty ring
  *                    consumer c clears the bits before it reads
  *   bells[c].asleep  consumer c, around every wait; the first       one wake-up
  *                    producer that sees it clears it and wakes c
  *   buffers[w]       worker w, every 100 ms (buffer_share.h)        a share that grows later
  *
- * The first worker creates the file, and the supervisor removes that of an earlier run. */
+ * The first process creates the file, and the supervisor removes that of an earlier run. */
 #ifndef CLOCKWISE_SHM_BOARD_H
 #define CLOCKWISE_SHM_BOARD_H
 
+#include "base/copy_throttle.h"
 #include "core/worker_set.h"
 #include "shm/buffer_share.h"
 
@@ -56,6 +59,7 @@ struct board {
     _Atomic uint64_t slow_serial;
     _Atomic uint64_t pause; /* twice its end in clock_mono_us(), plus 1 if reads wait too */
     _Atomic uint64_t pause_inquiry;
+    struct copy_budget copies __attribute__((aligned(64)));
     struct board_bell bells[LIMIT_WORKERS];
     struct buffer_row buffers[LIMIT_WORKERS];
 };

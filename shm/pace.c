@@ -1,12 +1,19 @@
-/* Work in the background yields to clients. */
+/* Background work yields to clients. See pace.h. */
 #include "shm/pace.h"
+
+#include "base/number.h"
 
 #include <string.h>
 
 enum {
-    ENOUGH = 50,    /* requests that say something */
-    LOOKS = 16,     /* make an average */
-    NOISE_US = 500, /* what is quicker than this is at rest */
+    FEW_REQUESTS = 5,  /* a client that waits for each reply sends no more while it is slow */
+    NOISE_US = 1000,   /* a shorter delay is always good */
+    TOLERANCE = 2,     /* times the usual delay */
+    GROWTH = 8,        /* a good sample adds this part */
+    FLOOR_SHARE = 4,   /* of the full speed */
+    FLOOR_SAMPLES = 4, /* slow ones at the floor, until their delay counts as usual */
+    IDLE_SAMPLES = 4,  /* a shorter pause is part of the work, and may be the throttle's own */
+    AVERAGED = 8       /* samples */
 };
 
 static const enum worker_hist watched[] = {WORKER_HIST_GET, WORKER_HIST_PUT};
@@ -31,41 +38,64 @@ void pace_recent(struct hist *before, const struct worker_body *body, struct his
     memcpy(before, &now, sizeof now);
 }
 
-bool pace_step(struct pace *p, const struct hist *recent, bool working,
-               const struct pace_rule *rule)
+uint64_t pace_delay_us(const struct hist *recent)
 {
-    uint64_t most = rule->most, least = rule->least < most ? rule->least : most;
-    uint64_t p99 = hist_percentile_us(recent, 0.99);
-    bool was_slow = p->slow;
+    return atomic_load(&recent->count) < FEW_REQUESTS ? 0 : hist_percentile_us(recent, 0.99);
+}
 
-    p->slow = false;
-    p->quiet = atomic_load(&recent->count) < ENOUGH;
-    if (p->budget == 0 || p->budget > most)
-        p->budget = most;
-    if (p->budget < least) /* the limits were lower until now */
-        p->budget = least;
-    if (!p->quiet && working)
-        p->work_us = ((LOOKS - 1) * p->work_us + p99) / LOOKS;
-    if (p->quiet) {
-        p->budget = most;
-    } else if (!working) {
-        p->rest_us = p->rest_us == 0 ? p99 : (3 * p->rest_us + p99) / 4;
-        p->work_us = p->rest_us;
-        p->budget = most;
-    } else if (p99 > NOISE_US && p->rest_us > 0 && 100 * p99 > rule->percent * p->rest_us) {
-        p->slow = true;
-        if (!was_slow) /* a few of some hundred requests: it may be chance */
-            return false;
-        p->budget = p->budget / 2 > least ? p->budget / 2 : least;
-        return true;
-    } else {
-        /* What is quick in spite of the work was at rest before it at the latest. On average: a single look
-         * may be a lucky one, and after a hundred the luckiest would count as rest. */
-        if (p->work_us < p->rest_us)
-            p->rest_us = p->work_us;
-        p->budget = p->budget + p->budget / rule->growth < most
-                        ? p->budget + p->budget / rule->growth
-                        : most;
+static uint64_t averaged(uint64_t average, uint64_t sample)
+{
+    return average == 0 ? sample : ((AVERAGED - 1) * average + sample) / AVERAGED;
+}
+
+static void rest(struct pace *p, uint64_t delay_us)
+{
+    uint64_t usual_us = delay_us != 0 ? averaged(p->usual_us, delay_us) : p->usual_us;
+
+    *p = (struct pace){.usual_us = usual_us, .average_us = usual_us, .idle_samples = IDLE_SAMPLES};
+}
+
+static void cut(struct pace *p, uint64_t delay_us, uint64_t speed, uint64_t least)
+{
+    uint64_t floor = max_u64(p->full_speed / FLOOR_SHARE, least);
+    /* A falling delay is that of a disk which works off its queue. */
+    bool is_stuck = p->rate != 0 && p->rate <= floor && delay_us >= p->last_us;
+
+    if (is_stuck && ++p->floor_samples == FLOOR_SAMPLES) {
+        p->usual_us = min_u64(p->average_us, delay_us);
+        p->floor_samples = 0;
     }
-    return false;
+    /* Half of a rate that the work does not reach might change nothing. */
+    p->rate = max_u64((p->rate != 0 ? min_u64(p->rate, speed) : speed) / 2, floor);
+}
+
+static void grow(struct pace *p)
+{
+    /* Only a clear improvement counts, or the luckiest samples would become the usual delay. */
+    if (p->average_us < p->usual_us / TOLERANCE)
+        p->usual_us = p->average_us;
+    if (p->rate != 0)
+        p->rate = p->rate < 2 * p->full_speed ? p->rate + p->rate / GROWTH + 1 : 0;
+}
+
+bool pace_step(struct pace *p, uint64_t delay_us, uint64_t speed, uint64_t least)
+{
+    if (speed == 0) {
+        if (++p->idle_samples >= IDLE_SAMPLES)
+            rest(p, delay_us);
+        return false;
+    }
+    uint64_t limit_us = max_u64(TOLERANCE * p->usual_us, NOISE_US);
+    bool is_slow = delay_us > limit_us, cuts = is_slow && p->last_us > limit_us;
+
+    p->idle_samples = 0;
+    p->full_speed = p->rate == 0 ? averaged(p->full_speed, speed) : max_u64(p->full_speed, speed);
+    if (delay_us != 0)
+        p->average_us = averaged(p->average_us, delay_us);
+    if (cuts)
+        cut(p, delay_us, speed, least);
+    else if (!is_slow)
+        grow(p);
+    p->last_us = delay_us;
+    return cuts;
 }

@@ -1,36 +1,31 @@
-/* How fast work in the background may go while clients have to wait for its sake: requests' 99th
- * percentile of the last while against what it was at rest. A given part more, twice in a row, is too much:
- * the aim is less than twice over all, which scripts/bench measures. Used by antientropyd for its
- * bytes and by workers for hints; the unit of a budget is its user's. One thread; nothing blocks. */
+/* How fast background work may go, by how long clients wait. antientropyd applies this rule to the bytes of all copies of
+ * its node (base/copy_throttle.h), and each worker to its hints. One thread; nothing blocks.
+ *
+ * - Work starts without a limit.
+ * - A delay of more than twice the usual one, in two samples in a row, halves the rate. Each good sample adds an eighth.
+ * - The floor is a quarter of the speed that the work has without a limit. So it suits both slow and fast hardware.
+ * - A delay that stays high at the floor has another cause, or cannot be avoided. It becomes the usual one. */
 #ifndef CLOCKWISE_SHM_PACE_H
 #define CLOCKWISE_SHM_PACE_H
 
 #include "shm/worker_seg.h"
 
-struct pace { /* zero bytes: nothing is known yet */
-    uint64_t rest_us, budget;
-    uint64_t work_us; /* the percentile while there is work in the background, on average */
-    bool slow;        /* clients had to wait when last looked at */
-    bool quiet;       /* there were hardly any */
+struct pace {                               /* zero bytes: nothing is known yet */
+    uint64_t rate;                          /* the result; 0: no limit */
+    uint64_t full_speed;                    /* of the work without a limit */
+    uint64_t usual_us, average_us, last_us; /* delays */
+    uint32_t idle_samples, floor_samples;
 };
 
 /* Add the requests of a worker since the last look to `out`; `before` is kept by the caller for each worker,
  * zeroed at first. */
 void pace_recent(struct hist *before, const struct worker_body *body, struct hist *out);
 
-/* What may become of a budget. */
-struct pace_rule {
-    uint64_t least, most;
-    uint32_t percent; /* of the percentile at rest: more is too much */
-    uint32_t growth;  /* while it is not: one in so many more with each step */
-};
+/* The 99th percentile, or 0 if there are hardly any requests. */
+uint64_t pace_delay_us(const struct hist *recent);
 
-#define PACE_PERCENT 150 /* where somebody waits for the work */
-#define PACE_GROWTH  4   /* likewise */
-
-/* Every 100 ms or more: from the requests since the last look, and from whether there was work in the
- * background, to a new p->budget. true: it was cut. */
-bool pace_step(struct pace *p, const struct hist *recent, bool working,
-               const struct pace_rule *rule);
+/* Take a sample of 100 to 500 ms. `delay_us` is 0 if nobody has waited. `speed` is the work per second, and 0 at rest.
+ * The floor is never below `least`. Returns whether it has cut the rate. */
+bool pace_step(struct pace *p, uint64_t delay_us, uint64_t speed, uint64_t least);
 
 #endif

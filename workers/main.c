@@ -344,6 +344,7 @@ static void open_segments(struct worker *w)
     rc = board_open(&w->board, dir);
     if (rc != 0)
         give_up("cannot map the file " BOARD_NAME, rc, dir);
+    copy_throttle_attach(&w->board->copies);
     rc = node_seg_attach(&w->node, dir);
     if (rc == 0)
         rc = node_seg_read(&w->node, view);
@@ -691,6 +692,7 @@ int main(int argc, char **argv)
     catalog_host_close(w);
     vnode_host_fini(w);
     store_close(w->store);
+    copy_throttle_attach(NULL);
     board_close(w->board);
     worker_seg_close(&w->seg);
     log_info("stopped");

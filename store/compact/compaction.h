@@ -9,6 +9,7 @@
 #ifndef CLOCKWISE_STORE_COMPACT_COMPACTION_H
 #define CLOCKWISE_STORE_COMPACT_COMPACTION_H
 
+#include "base/copy_throttle.h"
 #include "base/token_bucket.h"
 #include "store/compact/compaction_conf.h"
 #include "store/lmdb/lmdb_copy.h"
@@ -33,6 +34,7 @@ struct compaction {
     struct compaction_format format;
     bool is_outdated;
     struct token_bucket bandwidth;
+    struct copy_throttle throttle;
     uint64_t next_us;
     uint64_t sparse_us;           /* since when the file has been mostly free pages; 0: it is not */
     uint64_t done_us, done_bytes; /* the last compaction, and the file's size after it */

@@ -9,6 +9,7 @@
 #ifndef CLOCKWISE_STORE_GROUP_DISK_REPLICA_H
 #define CLOCKWISE_STORE_GROUP_DISK_REPLICA_H
 
+#include "base/copy_throttle.h"
 #include "base/log.h"
 #include "base/token_bucket.h"
 #include "core/linearizable/group/group_table.h"
@@ -127,6 +128,7 @@ struct disk_replica {
         bool ended;
         struct disk_rows *rows; /* NULL while no piece had a row */
         uint32_t waiting;       /* pieces in their live table */
+        struct copy_throttle throttle;
         enum { DISK_STAGE_SOUND, DISK_STAGE_UNVERIFIED, DISK_STAGE_VERIFYING } check;
         /* Of the last piece: of all, of the frozen table, and of the file until that one is saved. */
         struct disk_checkpoint newest, frozen, flushed;

@@ -51,6 +51,7 @@ struct disk_sender {
         uint8_t bytes[RAFT_CURSOR_BYTES];
     } cursors[KEPT_PIECES];
     uint64_t due_us; /* of the next read, by the rate limit */
+    struct copy_throttle throttle;
 
     bool exact;
     struct raft_point point; /* the pieces hold the effects of all entries up to this one, */
@@ -248,6 +249,7 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
     /* Each sender waits for its own place in the schedule, so that none starves another. */
     s->due_us = token_bucket_take(&store->snapshot_bandwidth, len, store->conf.snapshot_rate,
                                   BURST_US, now_us);
+    s->due_us = disk_max(s->due_us, copy_throttle_charge(&s->throttle, len, now_us));
 }
 
 /* -ERR_AGAIN while the entry is not applied or not in memory. */

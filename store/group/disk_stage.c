@@ -156,7 +156,8 @@ uint64_t disk_stage_advance(struct disk_replica *r, uint64_t now_us)
         stage->waiting = 0;
     }
     advance_verification(r);
-    return disk_replica_flush(r, rows, now_us);
+    return disk_min(disk_replica_flush(r, rows, now_us),
+                    stage->throttle.due_us > now_us ? stage->throttle.due_us : DISK_NEVER);
 }
 
 /* The deletion of retired rows frees space, and keeps their list short. */
@@ -227,6 +228,7 @@ static int snapshot_stage(void *context, uint64_t piece, struct slice data, bool
     int err = stage_rows(r, slice_of(p + DISK_PIECE_HEAD, data.len - DISK_PIECE_HEAD));
 
     if (err == 0) {
+        copy_throttle_charge(&stage->throttle, data.len, clock_mono_us());
         stage->pieces++;
         stage->ended = p[9];
         set_checkpoint(&stage->newest, checkpoint);
@@ -245,7 +247,7 @@ static bool snapshot_ready(void *context)
     if (stage->rows == NULL)
         return !awaits_deletion(r);
     return stage->rows->error == 0 && stage->waiting < WAITING_PIECES &&
-           !disk_replica_tables_full(r, stage->rows);
+           !disk_replica_tables_full(r, stage->rows) && stage->throttle.due_us <= clock_mono_us();
 }
 
 static struct slice snapshot_checkpoint(void *context)

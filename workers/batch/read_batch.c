@@ -366,7 +366,8 @@ bool call_get_batched(struct call *call, const struct msg_GET *get, pending_answ
     call->begun = true;
     command_begun_in_place(call, &p);
     p.started_us = read_batch_started_us(conn);
-    e->answered(e->arg, false, e->now_us - p.started_us);
+    if (!conn->copies)
+        e->answered(e->arg, false, e->now_us - p.started_us);
     answer(&p, 0, &reply, conn_out(conn));
     command_ended(conn, &p, call->clients->stats.command_errors != errors);
     return true;

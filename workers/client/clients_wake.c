@@ -23,9 +23,12 @@ void clients_answer(struct clients *c, struct pending *p, uint32_t part,
                     const struct coord_reply *answer)
 {
     pending_prefetch(p->next);
-    if (p->read || p->write)
-        c->engine->answered(c->engine->arg, p->write, c->engine->now_us - p->started_us);
     struct conn *conn = p->conn;
+
+    if (conn != NULL && conn->copies)
+        copy_throttle_charge(&conn->throttle, answer->object.len, c->engine->now_us);
+    else if (p->read || p->write)
+        c->engine->answered(c->engine->arg, p->write, c->engine->now_us - p->started_us);
     c->answered = true;
     if (clients_any_waits(c))
         clients_finish_turn(c);

@@ -7,6 +7,7 @@
 #ifndef CLOCKWISE_WORKERS_CONN_H
 #define CLOCKWISE_WORKERS_CONN_H
 
+#include "base/copy_throttle.h"
 #include "workers/client/clients.h"
 #include "workers/client/info.h"
 #include "workers/client/route.h"
@@ -32,6 +33,7 @@ enum conn_stall {
     CONN_GROUP,  /* a group takes no more requests */
     CONN_BATCH,  /* its next reads are on their way as a batch */
     CONN_TIMER,  /* WAIT pauses until block.timer is due */
+    CONN_COPY,   /* a tool waits for the throttle of copies, with the timer `stuck` */
     CONN_MEMORY  /* all connections together hold too many bytes of unfinished commands */
 };
 
@@ -259,6 +261,8 @@ struct conn {
     struct tracking_client tracking;
     bool sentinel_listener; /* it has subscribed to one of Sentinel's events */
     bool asked_sentinel;    /* it has asked for a master */
+    bool copies; /* a tool copies data: the throttle applies, and its latency does not count */
+    struct copy_throttle throttle;
     bool is_application;    /* it has done what no Sentinel offers */
     struct resp_out pushes; /* messages that wait until EXEC has written its whole reply */
 

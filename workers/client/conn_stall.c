@@ -55,6 +55,8 @@ void conn_stall(struct conn *conn, enum conn_stall why)
         clients_stall(conn->clients, conn, &conn->clients->stalled);
     if (why == CONN_OUTPUT || why == CONN_MEMORY)
         loop_arm(loop, &conn->stuck, loop_now_us(loop) + STUCK_US, stuck_due, conn);
+    else if (why == CONN_COPY)
+        loop_arm(loop, &conn->stuck, conn->throttle.due_us, conn_on_timer, conn);
     else if (may_hide_close(conn, why))
         loop_arm(loop, &conn->stuck, loop_now_us(loop) + LONG_STALL_US, long_stall_due, conn);
 }

@@ -85,6 +85,7 @@ enum call_result cmd_admin_gate(struct call *call, const char *kind)
             return CALL_AGAIN;
         if (is_closed)
             call->conn->gate = (uint64_t)token;
+        call->conn->copies |= is_closed;
         resp_text(call_out(call), is_closed                       ? "OK"
                                   : engine_has_ring(call->engine) ? "OPEN"
                                                                   : "WAIT");

@@ -345,6 +345,7 @@ static enum call_result request_page(struct call *call, enum backup_request requ
 
 enum call_result cmd_cw_backup(struct call *call)
 {
+    call->conn->copies = true;
     if (!cluster_is_ready(call))
         return CALL_DONE;
     if (call->argc == 2 && call_is(call, 1, "info"))
@@ -450,6 +451,7 @@ static enum call_result insert_members(struct call *call)
 
 enum call_result cmd_cw_restore(struct call *call)
 {
+    call->conn->copies = true;
     if (!cluster_is_ready(call))
         return CALL_DONE;
     uint32_t verb = first_for_leader(call);

@@ -149,6 +149,10 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
             break;
         }
         if (!conn->redo) {
+            if (conn->throttle.due_us > c->engine->now_us && conn->batch == NULL) {
+                conn_stall(conn, CONN_COPY);
+                break;
+            }
             if ((at == 0 || at >= foreseen) && conn->batch == NULL &&
                 !prepare_commands(conn, slice_of(data, len), at, &foreseen))
                 break;
@@ -182,6 +186,8 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         else if (conn_output_high(conn))
             conn_stall(conn, CONN_OUTPUT);
     }
+    if (conn->copies)
+        copy_throttle_charge(&conn->throttle, at, c->engine->now_us);
     /* A slow reader must not keep a batch's memory. */
     if (conn->batch != NULL && conn->stall != CONN_BATCH)
         read_batch_end(conn);
@@ -397,6 +403,8 @@ bool conn_stall_is_over(const struct conn *conn)
         return read_batch_is_ready(conn);
     if (conn->stall == CONN_TIMER)
         return !conn->block.timer.armed;
+    if (conn->stall == CONN_COPY)
+        return !conn->stuck.armed;
     if (conn->stall == CONN_PAUSED)
         return !conn->clients->pausing;
     return conn->stall == CONN_OUTPUT &&

@@ -122,7 +122,8 @@ static uint64_t due_ms_of(const struct shard_split *split, const struct shard_pa
     if (pair->state == PAIR_IDLE)
         return group_max(pair->due_ms, token_bucket_due_us(&split->bandwidth) / 1000);
     if (pair->state == PAIR_SCANNING)
-        return group_min(pair->due_ms, token_bucket_due_us(&split->bandwidth) / 1000);
+        return group_max(group_min(pair->due_ms, token_bucket_due_us(&split->bandwidth) / 1000),
+                         split->throttle.due_us / 1000);
     return split->lock != 0 && pair->lock != split->lock ? 0 : pair->due_ms;
 }
 
@@ -241,6 +242,7 @@ static bool on_page(struct shard_split *split, struct shard_pair *pair, struct s
     pair->old_shard = info;
     pair->source_era = raft_era_number(s->controls[source.number].era);
     pair->read_bytes += info.read_bytes;
+    copy_throttle_charge(&split->throttle, max_u64(info.read_bytes, rest.len), s->now_ms * 1000);
     /* Writes may be waiting for a full page, so split_bandwidth does not apply to it. */
     bool is_full = rest.len + info.read_bytes >= GROUP_COPY_PAGE_MOST;
 

@@ -24,6 +24,7 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_SPLIT_H
 #define CLOCKWISE_CORE_SHARD_SHARD_SPLIT_H
 
+#include "base/copy_throttle.h"
 #include "base/token_bucket.h"
 #include "core/linearizable/shard/shard_txn.h"
 
@@ -97,6 +98,7 @@ struct shard_split {
     uint64_t lock, locked_ms;
 
     struct token_bucket bandwidth; /* for the pages of rows */
+    struct copy_throttle throttle;
     struct shard_bootstrap bootstrap;
     struct shard_pair pairs[LIMIT_SHARDS / 2];
 };

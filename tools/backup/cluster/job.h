@@ -18,7 +18,7 @@
 
 #define JOB_CANCELLED "this restore was cancelled by FLUSHDB, FLUSHALL, --abort or another restore"
 
-#define JOB_DEFAULT_RATE (100u << 20)
+#define JOB_DEFAULT_RATE (1u << 30)
 #define JOB_WINDOW_MOST  ((size_t)8 << 20)
 
 enum job_option {
@@ -106,7 +106,7 @@ struct job {
     }
 
 #define JOB_OPTIONS_HELP                                                                           \
-    "  --rate BYTES         bytes of backup files per second (default 100mb; 0: no limit)\n"       \
+    "  --rate BYTES         bytes of backup files per second (default 1gb; 0: no limit)\n"         \
     "  --retry-for TIME     how long to wait for nodes (default 20s) and the store (2m to 15m)\n"  \
     "  --quiet              print only warnings and errors\n"
 

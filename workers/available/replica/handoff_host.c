@@ -621,19 +621,21 @@ static void keep_pace(struct worker *w)
     static struct hist recent;
     struct handoff_state *st = w->handoff;
     struct handoff_stats s;
-    uint32_t most = share_of_rate(w);
-    const struct pace_rule rule = {most - most / YIELDS, most, PACE_PERCENT, PACE_GROWTH};
+    uint32_t most = share_of_rate(w), least = most - most / YIELDS;
+    uint64_t elapsed_us = w->engine.now_us - st->paced_us;
 
-    if (w->engine.now_us < st->paced_us + PACE_US)
+    if (elapsed_us < PACE_US)
         return;
     st->paced_us = w->engine.now_us;
     handoff_stats(st->handoff, &s);
     memset(&recent, 0, sizeof recent);
     pace_recent(&st->before, w->seg.body, &recent);
-    if (pace_step(&st->pace, &recent, s.sent != st->sent, &rule))
+    if (pace_step(&st->pace, pace_delay_us(&recent), (s.sent - st->sent) * 1000000 / elapsed_us,
+                  least))
         worker_seg_count(&w->seg, CTR_hint_yields, 1);
     st->sent = s.sent;
-    handoff_set_rate(st->handoff, (uint32_t)st->pace.budget);
+    handoff_set_rate(st->handoff,
+                     st->pace.rate != 0 ? (uint32_t)clamp_u64(st->pace.rate, least, most) : most);
 }
 
 static void log_backlogs(struct worker *w)

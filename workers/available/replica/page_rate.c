@@ -69,7 +69,9 @@ uint64_t page_rate_charge(struct worker *w, uint16_t member, size_t bytes)
     struct page_rate *r = &w->page_rate;
     uint64_t pause_us =
         charge(w, &r->repair, w->conf.limits.repair_bandwidth_bytes, page_bytes_of_node(w), bytes);
+    uint64_t due_us = copy_throttle_charge(&r->throttle, bytes, w->engine.now_us);
 
+    pause_us = max_u64(pause_us, due_us - min_u64(due_us, w->engine.now_us));
     worker_seg_count(&w->seg, CTR_collection_bytes_out, bytes);
     if (!datacenter_is_remote(&w->view, member))
         return pause_us;

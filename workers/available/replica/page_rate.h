@@ -4,6 +4,7 @@
 #ifndef CLOCKWISE_WORKERS_REPLICA_PAGE_RATE_H
 #define CLOCKWISE_WORKERS_REPLICA_PAGE_RATE_H
 
+#include "base/copy_throttle.h"
 #include "base/token_bucket.h"
 #include "core/ring/ring.h"
 
@@ -18,6 +19,7 @@ struct page_budget {
 
 /* All zero at first. */
 struct page_rate {
+    struct copy_throttle throttle;
     struct page_budget repair, remote;
     uint64_t unpublished[LIMIT_DATACENTERS]; /* bytes by site; ship_backlog.c takes them */
 };
