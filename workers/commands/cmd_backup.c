@@ -69,7 +69,7 @@ static uint32_t first_for_leader(const struct call *call)
 static enum call_result send_to_leader(struct call *call, uint32_t flags)
 {
     struct buf *request = &call->clients->request;
-    struct slice argv[8] = {call->argv[0]};
+    struct slice argv[10] = {call->argv[0]};
     uint32_t first = first_for_leader(call), argc = 1 + call->argc - first, database, shard = 0;
 
     if (argc < 2 || argc > sizeof argv / sizeof *argv)

@@ -16,9 +16,12 @@
  *
  * With the last word MARK, a reply also has a mark (group_archive.h) and the settings.
  *
+ * BATCH bytes may follow. The page then has about so many plain bytes of rows. The reply ends with their row batch (group_copy.h), and with
+ * whether a hash field in it has an expiry.
+ *
  * Any of these may end with KEEP n: the tool has the pages before n. The leader then keeps the replies to the later ones, and repeats
  * them on request, so a backup survives lost replies. A page never changes, so a late copy of a request does no harm. Such a reply
- * ends with a random number that is the same for all pages of a run. */
+ * has one more number before the batch, which is random and the same for all pages of a run. */
 #include "core/linearizable/copy/group_backup.h"
 
 #include "base/number.h"
@@ -52,6 +55,7 @@
 
 struct page_request {
     int64_t id, page, shards, cut, received;
+    int64_t batch_bytes; /* 0 without BATCH */
     bool last, marked, keeps;
 };
 
@@ -85,18 +89,29 @@ struct group_backup {
     struct page kept[KEPT_PAGES]; /* a ring, up to `page` */
 };
 
+static size_t bytes_of(const struct page *page)
+{
+    return buf_len(&page->rows.records) + buf_len(&page->rows.batch);
+}
+
+static void free_page(struct page *page)
+{
+    buf_free(&page->rows.records);
+    buf_free(&page->rows.batch);
+}
+
 static void forget_page(struct group_backup *backup)
 {
-    struct buf *records = &backup->kept[backup->first_kept++ % KEPT_PAGES].rows.records;
+    struct page *page = &backup->kept[backup->first_kept++ % KEPT_PAGES];
 
-    ASSERT(backup->first_kept <= backup->page && backup->kept_bytes >= buf_len(records));
-    backup->kept_bytes -= buf_len(records);
-    buf_free(records);
+    ASSERT(backup->first_kept <= backup->page && backup->kept_bytes >= bytes_of(page));
+    backup->kept_bytes -= bytes_of(page);
+    free_page(page);
 }
 
 static void keep_page(struct group_backup *backup, const struct page *page, uint64_t received)
 {
-    backup->kept_bytes += buf_len(&page->rows.records);
+    backup->kept_bytes += bytes_of(page);
     while (backup->first_kept < backup->page &&
            (backup->first_kept < received || backup->kept_bytes > KEPT_BYTES ||
             backup->page - backup->first_kept == KEPT_PAGES))
@@ -235,7 +250,7 @@ static void reply_records(struct resp_out *reply, const struct page *page, uint6
     const struct data_state *state = &page->state;
     uint8_t settings[DATA_CONFIG_BYTES];
 
-    resp_array(reply, (page->mark.index != 0 ? 8u : 6u) + (run != 0));
+    resp_array(reply, (page->mark.index != 0 ? 8u : 6u) + (run != 0) + 2u * page->rows.wants_batch);
     resp_bulk(reply, group_bytes(&page->rows.records));
     resp_integer(reply, (int64_t)page->rows.changes);
     resp_integer(reply, page->rows.complete);
@@ -248,6 +263,10 @@ static void reply_records(struct resp_out *reply, const struct page *page, uint6
     }
     if (run != 0)
         resp_integer(reply, (int64_t)run);
+    if (page->rows.wants_batch) {
+        resp_bulk(reply, group_bytes(&page->rows.batch));
+        resp_integer(reply, page->rows.has_field_expiry);
+    }
 }
 
 static void forget_cut(struct group_backup *backup)
@@ -257,26 +276,32 @@ static void forget_cut(struct group_backup *backup)
     backup->cut = (struct cut){0};
 }
 
-static size_t page_bytes(const struct group_batch *b, const struct group_backup *backup)
+static size_t page_bytes(const struct group_batch *b, const struct group_backup *backup,
+                         const struct page_request *r)
 {
     const struct ring_view *view = b->set->view;
+    size_t bytes =
+        r->batch_bytes > 0 ? group_min((size_t)r->batch_bytes, GROUP_COPY_PAGE_MOST) : PAGE_BYTES;
 
     /* A connection has few reads in flight, so small pages would not fill a round trip. */
     if (datacenter_is_remote(view, b->answers->session->peer.member) ||
         group_is_distant(view, b->replica->database))
-        return PAGE_BYTES;
-    return group_min(PAGE_BYTES, PAGE_BYTES * ROUND_PAGES >> backup->copy.bits);
+        return bytes;
+    return group_min(bytes, group_max(bytes * ROUND_PAGES >> backup->copy.bits, 1));
 }
 
 /* Both of these return true if the backup has ended. */
 
 static bool read_current_page(const struct group_batch *b, struct data_txn *txn,
-                              struct group_backup *backup, struct page *page)
+                              struct group_backup *backup, const struct page_request *r,
+                              struct page *page)
 {
-    *page = (struct page){.mark = mark_of(b, txn, backup), .state = txn->state};
+    *page = (struct page){.rows.wants_batch = r->batch_bytes > 0,
+                          .mark = mark_of(b, txn, backup),
+                          .state = txn->state};
     ASSERT(backup->copy.epoch == txn->state.epoch);
     forget_cut(backup);
-    group_copy_page(&backup->copy, txn, page_bytes(b, backup), &page->rows);
+    group_copy_page(&backup->copy, txn, page_bytes(b, backup, r), &page->rows);
     group_copy_throttle(&backup->copy, b->replica, backup->used_ms);
     bool ends = page->rows.complete && backup->copy.bits == 0;
 
@@ -342,11 +367,11 @@ static void reply_page(struct group_batch *b, struct data_txn *txn, const struct
     backup->used_ms = b->set->now_ms;
     backup->marked = r->marked;
     bool ends = r->last ? read_last_page(txn, &backup->cut, &page)
-                        : read_current_page(b, txn, backup, &page);
+                        : read_current_page(b, txn, backup, r, &page);
 
     reply_records(reply, &page, backup->run);
     if (!group_cold_end_copy(b)) {
-        buf_free(&page.rows.records);
+        free_page(&page);
         return;
     }
     keep_page(backup, &page, (uint64_t)r->received);
@@ -406,11 +431,17 @@ static bool parse_page_request(uint32_t argc, const struct slice *argv, struct p
     bool keeps = argc >= 5 && data_call_is(argv[argc - 2], "keep");
 
     argc -= keeps ? 2 : 0;
+    const struct slice *received = argv + argc + 1;
+    bool batches = argc >= 5 && data_call_is(argv[argc - 2], "batch");
+
+    argc -= batches ? 2 : 0;
     *r = (struct page_request){.shards = 1,
                                .keeps = keeps,
                                .last = argc >= 5 && data_call_is(argv[4], "last"),
                                .marked = argc % 2 == 0};
-    return argc <= 6 && (!keeps || number_parse_int64(argv[argc + 1], &r->received)) &&
+    return argc <= 6 && (!keeps || number_parse_int64(*received, &r->received)) &&
+           (!batches ||
+            (number_parse_int64(argv[argc + 1], &r->batch_bytes) && r->batch_bytes > 0)) &&
            number_parse_int64(argv[1], &r->id) && number_parse_int64(argv[2], &r->page) &&
            (!r->marked || data_call_is(argv[argc - 1], "mark")) &&
            (argc < 5 || (number_parse_int64(argv[3], &r->shards) &&
@@ -424,7 +455,7 @@ bool group_backup_run(struct group_batch *b, struct data_txn *txn, uint32_t argc
 
     ASSERT(b->cold.misses == 0);
     group_txn_store_shared_rows(b, txn);
-    if (argc >= 3 && argc <= 8 && data_call_is(argv[0], "cw.backup")) {
+    if (argc >= 3 && argc <= 10 && data_call_is(argv[0], "cw.backup")) {
         if (group_archive_run(b, txn, argc - 1, argv + 1, reply))
             return true;
         if (parse_page_request(argc, argv, &request))

@@ -7,6 +7,7 @@
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_stage.h"
 #include "core/linearizable/group/set/group_set_impl.h"
 #include "core/linearizable/value/data_restore.h"
 
@@ -128,6 +129,12 @@ struct record {
     uint8_t fields[DATA_HEAD_MAX];
 };
 
+static bool keeps_head(const struct group_copy *copy, const struct data_head *head)
+{
+    return copy->purpose == GROUP_COPY_SPLIT ||
+           (head->lease == 0 && head->extents == 0 && !data_head_has_items(head));
+}
+
 /* Returns false if the head needs no record. A backup has no counts of bytes or extents. It has no leases either, so a key with one is
  * saved as expired. */
 static bool convert_head(const struct group_copy *copy, struct record *r)
@@ -142,8 +149,7 @@ static bool convert_head(const struct group_copy *copy, struct record *r)
         r->count = 0;
         return head.generation != 0 && !GROUP_BUG(SPLIT_KEEPS_FOREIGN_ELEMENTS);
     }
-    if (copy->purpose == GROUP_COPY_SPLIT ||
-        (head.lease == 0 && head.extents == 0 && !data_head_has_items(&head)))
+    if (keeps_head(copy, &head))
         return true;
     if (head.lease != 0)
         head.expiry_ms = 1;
@@ -154,29 +160,48 @@ static bool convert_head(const struct group_copy *copy, struct record *r)
     return true;
 }
 
-/* Without a value the record is a delete. That of a garbage row is left out: it could remove the row that stands for a
- * foreign head, and a garbage row without elements does no harm. */
-static int add_record(const struct group_copy *copy, struct slice row_key,
-                      const struct slice *value, struct buf *records)
+/* Set the record's key, and return its table as table_of() does. */
+static uint8_t convert_key(const struct group_copy *copy, struct slice row_key, struct record *r)
 {
     size_t prefix_len;
     uint8_t table = table_of(copy, row_key, &prefix_len);
-    struct data_effect added;
-    struct record r;
 
     ASSERT(row_key.len >= prefix_len);
+    data_row_space(&r->key, table);
+    data_row_add_bytes(&r->key, slice_of(row_key.data + prefix_len, row_key.len - prefix_len));
+    return table;
+}
+
+/* Returns false if the row needs no record. Without a value the record is a delete. That of a garbage row is left out: it could
+ * remove the row that stands for a foreign head, and a garbage row without elements does no harm. */
+static bool convert_row(const struct group_copy *copy, struct slice row_key,
+                        const struct slice *value, struct record *r)
+{
+    uint8_t table = convert_key(copy, row_key, r);
+
     if (table == 0 || (table == DATA_TABLE_GARBAGE && value == NULL && copy->bits > 0))
-        return 0;
-    data_row_space(&r.key, table);
-    data_row_add_bytes(&r.key, slice_of(row_key.data + prefix_len, row_key.len - prefix_len));
-    r.parts[0] = value != NULL ? *value : slice_of(NULL, 0);
-    r.count = value != NULL && table != DATA_TABLE_GARBAGE;
-    if (value != NULL && table == DATA_TABLE_HEAD && !convert_head(copy, &r))
-        return 0;
+        return false;
+    r->parts[0] = value != NULL ? *value : slice_of(NULL, 0);
+    r->count = value != NULL && table != DATA_TABLE_GARBAGE;
     if (value != NULL && table == DATA_TABLE_ELEMENT && copy->purpose == GROUP_COPY_BACKUP)
-        r.count = data_restore_convert_element(row_key, r.parts, r.fields);
-    return data_effects_add(records, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE,
-                            data_row_slice(&r.key), r.parts, r.count, &added);
+        r->count = data_restore_convert_element(row_key, r->parts, r->fields);
+    return value == NULL || table != DATA_TABLE_HEAD || convert_head(copy, r);
+}
+
+static int append_record(const struct record *r, enum data_effect_kind kind, struct buf *records)
+{
+    return data_effects_add(records, kind, data_row_slice(&r->key), r->parts, r->count,
+                            &(struct data_effect){0});
+}
+
+static int add_record(const struct group_copy *copy, struct slice row_key,
+                      const struct slice *value, struct buf *records)
+{
+    struct record r;
+
+    return convert_row(copy, row_key, value, &r)
+               ? append_record(&r, value != NULL ? DATA_EFFECT_PUT : DATA_EFFECT_DELETE, records)
+               : 0;
 }
 
 /* A backup has chunks in place of extents, so that every release can restore it. */
@@ -308,49 +333,99 @@ static uint64_t next_retained(const struct group_copy *copy, struct data_txn *tx
                : UINT64_MAX;
 }
 
+/* A pass of the cursor over the rows of one page. */
+struct pass {
+    struct group_page *page;
+    struct row_batch_writer batch;
+    struct buf plain, joined;
+    struct slice key; /* of the row at hand */
+    struct stored_value value;
+};
+
+/* Does the row at hand stay as it is stored? It decompresses no head that has a summary. */
+static bool keeps_value(const struct group_copy *copy, uint8_t table, struct pass *p)
+{
+    struct data_head head;
+    struct slice name;
+
+    if (table == DATA_TABLE_ELEMENT)
+        return copy->purpose == GROUP_COPY_SPLIT || !data_restore_converts_element(p->key);
+    if (table != DATA_TABLE_HEAD)
+        return table != 0 && table != DATA_TABLE_GARBAGE;
+    if (data_stage_decode_head(&p->value, &p->plain, &head, &name) != 0)
+        return false;
+    p->page->has_field_expiry |= head.first_field_ms != 0;
+    return data_shard_of_key(name, copy->bits) == copy->shard && keeps_head(copy, &head);
+}
+
+static int add_cursor_row(const struct group_copy *copy, struct pass *p)
+{
+    struct slice plain;
+    struct record r;
+
+    if (p->page->wants_batch && keeps_value(copy, convert_key(copy, p->key, &r), p)) {
+        row_batch_add(&p->batch, data_row_slice(&r.key), &p->value);
+        return 0;
+    }
+    int rc = stored_value_expand(&p->value, &p->plain, &plain);
+
+    if (rc != 0 || !p->page->wants_batch)
+        return rc != 0 ? rc : add_row(copy, (struct data_row){p->key, plain}, &p->page->records);
+    if (!convert_row(copy, p->key, &plain, &r))
+        return 0;
+    if (r.key.bytes[0] == DATA_TABLE_GARBAGE)
+        return append_record(&r, DATA_EFFECT_PUT, &p->page->records);
+    buf_clear(&p->joined);
+    for (size_t i = 0; rc == 0 && i < r.count; i++)
+        rc = buf_append(&p->joined, r.parts[i].data, r.parts[i].len);
+    struct stored_value joined = stored_value_plain(buf_slice(&p->joined));
+
+    row_batch_add(&p->batch, data_row_slice(&r.key), &joined);
+    return rc;
+}
+
 /* Move on from an extent if only the change stream needs its string. *retained is the last result of next_retained(). */
 static bool skip_retained(const struct group_copy *copy, struct data_txn *txn, struct slice prefix,
-                          uint64_t *retained, struct data_row *row)
+                          uint64_t *retained, struct pass *p)
 {
-    struct data_place place = data_place_of(row->key);
+    struct data_place place = data_place_of(p->key);
     struct data_row_key key;
 
     *retained = next_retained(copy, txn, place.generation);
-    return data_txn_seek(txn, prefix,
-                         *retained == place.generation
-                             ? data_row_elements(&key, copy->epoch, place.generation + 1)
-                             : data_extent_key(&key, place),
-                         row);
+    return data_txn_seek_stored(txn, prefix,
+                                *retained == place.generation
+                                    ? data_row_elements(&key, copy->epoch, place.generation + 1)
+                                    : data_extent_key(&key, place),
+                                &p->key, &p->value);
 }
 
 /* Add the rows with this prefix that the cursor has not passed. Returns false if the page is full first. */
 static bool add_rows(struct group_copy *copy, struct data_txn *txn, struct slice prefix,
-                     size_t most, struct group_page *page)
+                     size_t most, struct pass *p)
 {
     struct slice from = data_row_slice(&copy->cursor);
-    struct data_row row;
+    struct group_page *page = p->page;
     uint64_t retained = 0;
 
     ASSERT(prefix.len > 0 && most <= GROUP_COPY_PAGE_MOST);
-    for (bool found =
-             data_txn_seek(txn, prefix, slice_compare(from, prefix) > 0 ? from : prefix, &row);
-         found;) {
+    from = slice_compare(from, prefix) > 0 ? from : prefix;
+    for (bool found = data_txn_seek_stored(txn, prefix, from, &p->key, &p->value); found;) {
         if (page->changes + page->read >= most) {
             copy->cursor.len = 0;
-            data_row_add_bytes(&copy->cursor, row.key);
+            data_row_add_bytes(&copy->cursor, p->key);
             return false;
         }
-        size_t bytes = row.key.len + row.value.len;
-        uint64_t generation = generation_of(row.key);
+        size_t bytes = p->key.len + p->value.plain_len;
+        uint64_t generation = generation_of(p->key);
 
-        if (data_is_extent(row.key) && generation >= retained) {
-            found = skip_retained(copy, txn, prefix, &retained, &row);
+        if (data_is_extent(p->key) && generation >= retained) {
+            found = skip_retained(copy, txn, prefix, &retained, p);
             page->read += retained == generation ? bytes : 0;
             continue;
         }
         page->read += bytes;
-        note_error(txn, add_row(copy, row, &page->records));
-        found = data_txn_next(txn, prefix, &row);
+        note_error(txn, add_cursor_row(copy, p));
+        found = data_txn_next_stored(txn, prefix, &p->key, &p->value);
     }
     return true;
 }
@@ -386,9 +461,18 @@ void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes
     size_t most = group_min(page->changes + bytes + owed, GROUP_COPY_PAGE_MOST);
     size_t count = is_at_end(copy) ? 0 : list_tables(copy, tables);
     bool complete = changes_left == 0;
+    struct pass pass = {.page = page};
 
+    if (page->wants_batch)
+        row_batch_begin(&pass.batch, &page->batch);
     for (size_t i = 0; i < count && complete; i++)
-        complete = add_rows(copy, txn, data_row_slice(&tables[i]), most, page);
+        complete = add_rows(copy, txn, data_row_slice(&tables[i]), most, &pass);
+    if (pass.batch.rows > 0 || pass.batch.error != 0)
+        note_error(txn, row_batch_end(&pass.batch));
+    else
+        buf_free(&page->batch);
+    buf_free(&pass.plain);
+    buf_free(&pass.joined);
     if (txn->error != 0 && !GROUP_BUG(SPLIT_COLD_PAGE_ADVANCES))
         return;
     memset(copy->recent, 0, sizeof copy->recent);

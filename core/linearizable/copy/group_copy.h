@@ -9,6 +9,7 @@
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_COPY_H
 #define CLOCKWISE_CORE_GROUP_GROUP_COPY_H
 
+#include "base/row_batch.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_txn.h"
 
@@ -39,12 +40,17 @@ struct group_copy {
     uint32_t recent[GROUP_COPY_RECENT];
 };
 
-/* All zero at first. The caller frees `records`. */
+/* All zero at first. The caller frees `records` and `batch`. */
 struct group_page {
+    bool wants_batch; /* set by the caller */
     struct buf records;
-    size_t changes; /* the bytes of `records` that are rows behind the cursor */
-    size_t read;    /* the bytes of the rows that the cursor has passed */
-    bool complete;  /* the pages so far add up to the present rows */
+    /* A row batch with the rows at the cursor, or empty. It follows the changes. Its keys are those of records, but it keeps extents.
+     * Garbage rows stay records, because they come out of order. */
+    struct buf batch;
+    bool has_field_expiry; /* a head of the batch has one */
+    size_t changes;        /* the bytes of `records` that are rows behind the cursor */
+    size_t read;           /* the plain bytes of the rows that the cursor has passed */
+    bool complete;         /* the pages so far add up to the present rows */
 };
 
 void group_copy_start(struct group_copy *copy, struct data_txn *txn,

@@ -124,21 +124,26 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
 }
 
 /* The suffix of a string's chunk starts with 0, so only a node has its one. Only an index row ends in a hash. */
-size_t data_restore_convert_element(struct slice row_key, struct slice parts[2], uint8_t *byte)
+bool data_restore_converts_element(struct slice row_key)
 {
     size_t suffix = DATA_TABLE_PREFIX + sizeof(uint64_t);
 
-    if (row_key.len == suffix + 1 + sizeof(struct hash128) &&
-        row_key.data[suffix] == COLLECTION_INDEX) {
+    return row_key.len > suffix && ((row_key.data[suffix] & 0xf0) == COLLECTION_NODE ||
+                                    (row_key.data[suffix] == COLLECTION_INDEX &&
+                                     row_key.len == suffix + 1 + sizeof(struct hash128)));
+}
+
+size_t data_restore_convert_element(struct slice row_key, struct slice parts[2], uint8_t *byte)
+{
+    if (!data_restore_converts_element(row_key) || parts[0].len == 0)
+        return 1;
+    if (row_key.data[DATA_TABLE_PREFIX + sizeof(uint64_t)] == COLLECTION_INDEX) {
         struct slice member = parts[0];
 
         if (varint_take(&member, &(uint64_t){0}))
             parts[0].len -= member.len;
         return 1;
     }
-    if (row_key.len <= suffix || (row_key.data[suffix] & 0xf0) != COLLECTION_NODE ||
-        parts[0].len == 0)
-        return 1;
     parts[1] = rank_tree_strip_scores(parts[0], byte);
     parts[0] = slice_of(byte, 1);
     return 2;

@@ -45,6 +45,9 @@ void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slic
 /* Does this value of the restore row belong to a selective restore? */
 bool data_restore_is_selective(struct slice row);
 
+/* May a backup hold this element row in another form? */
+bool data_restore_converts_element(struct slice row_key);
+
 /* Replace the value of an element row, in parts[0], by the form that a backup holds. Returns the number of parts. They
  * may point to *byte. */
 size_t data_restore_convert_element(struct slice row_key, struct slice parts[2], uint8_t *byte);

@@ -1,12 +1,13 @@
 /* Makes a recovery point with the requests of tools/backup/archive/row_changes.c. */
 #include "tests/group/archives/archives.h"
 
+#include "core/linearizable/copy/backup_batch.h"
 #include "core/linearizable/shard/shard_client.h"
 
 #include <stdio.h>
 
 #define ARCHIVE_ID 7
-#define WORDS_MOST 6
+#define WORDS_MOST 8
 
 /* A word of a request, valid until the end of the block. */
 #define NUMBER(n) number_word((char[24]){0}, n)
@@ -20,8 +21,8 @@ static struct {
     bool answered;
     char reply[4 << 20]; /* empty after a failure */
     uint64_t count;      /* of the reply's elements */
-    uint64_t numbers[8];
-    struct slice strings[8];
+    uint64_t numbers[10];
+    struct slice strings[10];
 } tool;
 
 static struct slice number_word(char text[24], uint64_t number)
@@ -45,7 +46,7 @@ static void parse_array(void)
     char *at;
 
     tool.count = strtoul(tool.reply + 1, &at, 10);
-    ASSERT(tool.count <= 8);
+    ASSERT(tool.count <= 10);
     for (uint64_t i = 0; i < tool.count; i++) {
         bool is_string = at[2] == '$';
 
@@ -133,7 +134,19 @@ static bool save(uint64_t last_id, const struct archive_point *p)
 
 static void take_records(struct archive_shard *s)
 {
-    ASSERT(memory_rows_apply(&s->rows, tool.strings[0]) == 0);
+    struct buf batched = {0};
+    struct row_batch batch;
+    size_t changes = tool.count == 10 ? tool.numbers[1] : 0;
+    struct slice rest = tool.strings[0];
+
+    if (tool.count == 10 && tool.strings[8].len > 0)
+        ASSERT(row_batch_open(&batch, tool.strings[8]) == 0 &&
+               backup_batch_expand(batch, &batched) == 0);
+    ASSERT(memory_rows_apply(&s->rows, slice_of(rest.data, changes)) == 0);
+    slice_skip(&rest, changes);
+    ASSERT(memory_rows_apply(&s->rows, buf_slice(&batched)) == 0);
+    ASSERT(memory_rows_apply(&s->rows, rest) == 0);
+    buf_free(&batched);
     if (tool.count > 2)
         s->keys = tool.numbers[5];
 }
@@ -164,7 +177,8 @@ static bool read_rows(struct archive_point *p, uint64_t *pages, struct slice cut
     for (uint32_t i = 0; i < p->shards; i++) {
         do {
             if (!REQUEST(i, 0, NUMBER(p->id), NUMBER(pages[i]++), NUMBER(p->shards), cut_word,
-                         slice_str("MARK")))
+                         slice_str("MARK"), slice_str(p->id % 4 != 0 ? "BATCH" : ""),
+                         NUMBER(256 << 10)))
                 return false;
             take_records(&p->shard[i]);
         } while (tool.numbers[2] == 0);

@@ -117,7 +117,7 @@ def a_backup_survives_transfers_across_shards_and_the_loss_of_a_node() -> None:
             bank.stop()
     assert backup.returncode == 0 and "keys from 4 shards" in output, output
     with open(os.path.join(BACKUP, "MANIFEST")) as manifest:
-        equal(manifest.readline(), "clockwise-backup 2\n")
+        equal(manifest.readline(), "clockwise-backup 4\n")
 
 
 @case

@@ -12,6 +12,8 @@
 #include <cmocka.h>
 
 #define ELEMENT slice_of("\3\0\0\0\0\0\0\0\1\x10x", 11)
+#define RECORDS slice_of("\0\0\0\0\1", 5)
+#define OBJECT  slice_of("\0\0\0\0\2", 5)
 #define EXTENT  slice_of("\3\0\0\0\0\0\0\0\1\0\0\0\x08\0", 14)
 
 static struct archive archive;
@@ -127,13 +129,13 @@ static void a_stored_object_comes_as_its_record(void **state)
     assert_int_equal(object_backup_add(&siblings, &sibling), 0);
     assert_int_equal(
         object_backup_restore(&empty, 0, buf_slice(&siblings), 5, &object, &(struct dot){0}), 0);
-    write_and_open(ARCHIVE_OBJECTS, slice_str("1"), compressed(buf_slice(&object), 0));
+    write_and_open(ARCHIVE_OBJECTS, OBJECT, compressed(buf_slice(&object), 0));
     assert_true(archive_read(&stream, &records) && archive_take_object(&records, &record));
     assert_true(slice_equal(record.key, slice_str("key")) && records.len == 0);
     assert_true(slice_equal(record.body, buf_slice(&siblings)));
 
     buf_head(&object)[1000]++;
-    expect_refusal(ARCHIVE_OBJECTS, slice_str("1"), compressed(buf_slice(&object), 0), "malformed");
+    expect_refusal(ARCHIVE_OBJECTS, OBJECT, compressed(buf_slice(&object), 0), "malformed");
     buf_free(&siblings);
     buf_free(&object);
 }
@@ -154,10 +156,9 @@ static void a_forged_batch_is_refused(void **state)
                    "malformed row batch");
     expect_refusal(ARCHIVE_ROWS, EXTENT, compressed(slice_of(text, sizeof text), 0),
                    "malformed row batch");
-    expect_refusal(ARCHIVE_OBJECTS, slice_str("1"), stored_value_plain(slice_str("")),
+    expect_refusal(ARCHIVE_OBJECTS, RECORDS, stored_value_plain(slice_str("")),
                    "malformed row batch");
-    expect_refusal(ARCHIVE_OBJECTS, slice_str("1"), stored_value_plain(slice_str("\1\5a")),
-                   "malformed");
+    expect_refusal(ARCHIVE_OBJECTS, RECORDS, stored_value_plain(slice_str("\1\5a")), "malformed");
 }
 
 int main(void)

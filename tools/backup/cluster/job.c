@@ -19,6 +19,7 @@
 #define TIMEOUT_MS        60000
 #define LEADER_CONNECT_MS 2000
 #define PAUSE_NS          200000000
+#define HIGH_RATE         (100u << 20)
 
 int job_option(struct job *job, int val, const char *argument)
 {
@@ -94,6 +95,20 @@ size_t job_window_bytes(const struct job *job, uint64_t round_trip_us)
     if (rate == 0 || rate > JOB_DEFAULT_RATE)
         rate = JOB_DEFAULT_RATE;
     return min_u64(rate * round_trip_us / 1000000, JOB_WINDOW_MOST);
+}
+
+bool job_hurries(const struct job *job)
+{
+    return job->throttle.per_second == 0 || job->throttle.per_second >= HIGH_RATE;
+}
+
+/* Compressed rows cost a node little time, and each batch of them may carry a dictionary. So their pages are larger. */
+size_t job_page_bytes(const struct job *job, uint64_t plain_bytes, uint64_t batch_bytes)
+{
+    double ratio = job_hurries(job) ? (double)plain_bytes / (double)max_u64(batch_bytes, 1) : 1;
+
+    return clamp_u64((uint64_t)(ratio * ratio * 16) * (JOB_PAGE_BYTES / 16), JOB_PAGE_BYTES,
+                     JOB_PAGE_MOST);
 }
 
 bool job_unexpected_reply(struct job *job)

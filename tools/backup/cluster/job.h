@@ -19,6 +19,8 @@
 #define JOB_CANCELLED "this restore was cancelled by FLUSHDB, FLUSHALL, --abort or another restore"
 
 #define JOB_DEFAULT_RATE (1u << 30)
+#define JOB_PAGE_BYTES   ((size_t)256 << 10) /* of plain rows, unless job_page_bytes() says more */
+#define JOB_PAGE_MOST    ((size_t)4 << 20)
 #define JOB_WINDOW_MOST  ((size_t)8 << 20)
 
 enum job_option {
@@ -174,6 +176,12 @@ void job_note_round_trip(uint64_t *least_us, uint64_t sent_us);
 
 /* The bytes to keep in flight, at most JOB_WINDOW_MOST. More would only queue in front of the clients' requests. */
 size_t job_window_bytes(const struct job *job, uint64_t round_trip_us);
+
+/* Is there no --rate, or a high one? */
+bool job_hurries(const struct job *job);
+
+/* How many plain bytes to request after a page whose batch had these sizes. */
+size_t job_page_bytes(const struct job *job, uint64_t plain_bytes, uint64_t batch_bytes);
 
 bool job_unexpected_reply(struct job *job);
 

@@ -2,9 +2,8 @@
  *
  *   block   0x00 batch
  *
- * In a file of rows, each row stands for its put. An extent stands for the puts of its chunks.
- * In a file of objects, the keys only number the rows. A plain row holds whole records. A compressed one is an object as a vnode
- * stores it, and stands for the record of its siblings. */
+ * core/linearizable/copy/backup_batch.h reads the batches of a file of rows.
+ * In a file of objects, a key is the row's number(4, big-endian) and an enum batch_block_kind(1). */
 #ifndef CLOCKWISE_TOOLS_BACKUP_FORMAT_BATCH_BLOCK_H
 #define CLOCKWISE_TOOLS_BACKUP_FORMAT_BATCH_BLOCK_H
 
@@ -13,10 +12,16 @@
 /* No record begins with this byte. */
 enum { BATCH_BLOCK_MARK = 0 };
 
-bool batch_block_has_extents(struct row_batch batch);
+enum batch_block_kind {
+    BATCH_BLOCK_RECORDS = 1,
+    BATCH_BLOCK_OBJECT = 2, /* as a vnode stores it; it stands for the record of its siblings */
+};
+
+/* Add a row to the batch for a file of objects. */
+void batch_block_add(struct row_batch_writer *w, enum batch_block_kind kind,
+                     const struct stored_value *value);
 
 /* Decompress each value, and append the records for which the batch stands. 0, -ERR_NOMEM, or another error if it is malformed. */
-int batch_block_expand_rows(struct row_batch batch, struct buf *records);
 int batch_block_expand_objects(struct row_batch batch, struct buf *records);
 
 #endif

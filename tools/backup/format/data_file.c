@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "base/paths.h"
 #include "core/available/object/object_backup.h"
+#include "core/linearizable/copy/backup_batch.h"
 #include "core/linearizable/value/data_restore.h"
 #include "tools/backup/format/batch_block.h"
 #include "tools/backup/format/member_record.h"
@@ -307,13 +308,13 @@ static bool open_batch(struct archive_stream *s, bool expands, struct archive_bl
         return fail_block(s, "has a row batch that needs a newer version of clockwise");
     if (rc != 0 || batch.rows == 0 || batch.plain_bytes > BLOCK_MOST)
         return fail_block(s, "has a malformed row batch");
-    if (!expands && !objects && !batch_block_has_extents(batch)) {
+    if (!expands && !objects && !backup_batch_has_extents(batch)) {
         *block = (struct archive_block){.batch = batch, .plain_bytes = batch.plain_bytes};
         return true;
     }
     buf_clear(&s->expanded);
     rc = objects ? batch_block_expand_objects(batch, &s->expanded)
-                 : batch_block_expand_rows(batch, &s->expanded);
+                 : backup_batch_expand(batch, &s->expanded);
     *block = (struct archive_block){buf_slice(&s->expanded), .plain_bytes = buf_len(&s->expanded)};
     if (rc == -ERR_NOMEM)
         return fail_errno(s, "read", ENOMEM);

@@ -12,14 +12,14 @@
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
+#include "core/protocol.h"
 
 #include <stdio.h>
 
 /* How often a shard starts again after it has made progress, and how often a cut may fail. */
 #define RESTARTS 10
 
-#define PAGE_BYTES     ((size_t)256 << 10) /* as the leaders usually send them */
-#define WINDOW_MOST    (JOB_WINDOW_MOST / PAGE_BYTES)
+#define WINDOW_MOST    (JOB_WINDOW_MOST / JOB_PAGE_BYTES)
 #define SHARDS_AT_ONCE 8 /* however short the round trip is */
 #define PAGES_AT_ONCE  4 /* so that a leader reads while the tool writes */
 
@@ -48,6 +48,7 @@ struct request {
     uint32_t shard;
     int64_t id, page;
     uint64_t sent_us;
+    size_t bytes;
 };
 
 struct copy {
@@ -60,6 +61,7 @@ struct copy {
     bool refused; /* a request has failed since the last pause */
     bool hurries; /* no low --rate holds it back */
     bool hopeless;
+    size_t page_bytes; /* to request */
     struct shard *shards;
     struct backup_mark *marks;          /* may be NULL */
     struct request window[WINDOW_MOST]; /* a ring */
@@ -71,14 +73,18 @@ static int64_t new_id(void)
     return (int64_t)(rand_id() >> 1);
 }
 
-uint64_t backup_rows_count_heads(struct slice records)
+static uint64_t count_heads(struct archive_block block)
 {
-    struct data_effect record;
     uint64_t heads = 0;
 
-    while (data_effects_next(&records, &record) == 0)
-        heads += record.row.key.data[0] == DATA_TABLE_HEAD;
+    for (struct archive_row row; archive_take_row(&block, &row);)
+        heads += row.key.data[0] == DATA_TABLE_HEAD;
     return heads;
+}
+
+uint64_t backup_rows_count_heads(struct slice records)
+{
+    return count_heads((struct archive_block){.records = records});
 }
 
 bool backup_rows_write(struct archive_stream *stream, struct slice records)
@@ -116,20 +122,21 @@ static bool has_room(const struct copy *c)
 {
     return c->sent - c->taken <
            max_u64(min_u64(max_u64(c->count, c->hurries ? PAGES_AT_ONCE : 1), SHARDS_AT_ONCE),
-                   job_window_bytes(c->job, c->round_trip_us) / PAGE_BYTES);
+                   job_window_bytes(c->job, c->round_trip_us) / c->page_bytes);
 }
 
 static void request_page(struct copy *c, uint32_t index, bool last)
 {
     struct pipeline *node = &c->job->node;
     struct shard *s = &c->shards[index];
+    bool batches = !last && c->job->protocol >= PROTOCOL_ROW_BATCHES;
 
     ASSERT(c->sent - c->taken < WINDOW_MOST);
     s->requested_us = clock_mono_us();
     c->window[c->sent++ % WINDOW_MOST] =
-        (struct request){index, s->id, s->requested, s->requested_us};
+        (struct request){index, s->id, s->requested, s->requested_us, c->page_bytes};
     job_begin_command(c->job, "CW.BACKUP", c->database, index,
-                      (c->count > 1 ? 6u : 4u) + (c->marks != NULL));
+                      (c->count > 1 ? 6u : 4u) + (c->marks != NULL) + 2u * batches);
     pipeline_number(node, s->id);
     pipeline_number(node, s->requested++);
     if (c->count > 1) {
@@ -141,6 +148,10 @@ static void request_page(struct copy *c, uint32_t index, bool last)
     }
     if (c->marks != NULL)
         pipeline_text(node, "MARK");
+    if (batches) {
+        pipeline_text(node, "BATCH");
+        pipeline_number(node, (int64_t)c->page_bytes);
+    }
     pipeline_text(node, "KEEP");
     pipeline_number(node, s->page);
 }
@@ -212,11 +223,36 @@ static bool is_same_run(const struct copy *c, struct shard *s, const struct repl
 /* The limit applies neither to changed rows nor to a page that writes have filled, or the backup could never overtake the clients. */
 static void charge_page(struct copy *c, const struct shard *s, size_t bytes, size_t changes)
 {
-    const struct throttle *throttle = &c->job->throttle;
     bool is_exempt = s->is_busy && bytes >= GROUP_COPY_PAGE_MOST / 2;
 
     job_throttle(c->job, is_exempt ? 0 : bytes - changes);
-    c->hurries = is_exempt || throttle->per_second == 0 || throttle->per_second >= JOB_DEFAULT_RATE;
+    c->hurries = is_exempt || job_hurries(c->job);
+}
+
+/* Write the rows that follow a page's changes. *plain_bytes grows by their size. */
+static bool write_new_rows(struct copy *c, struct shard *s, const struct reply *page,
+                           struct slice records, size_t *plain_bytes)
+{
+    size_t at = c->marks != NULL ? 9 : 7;
+    struct slice bytes = reply_at(page, at)->text;
+    struct archive_block block = {0};
+    struct job *job = c->job;
+
+    if (bytes.len > 0) {
+        if (row_batch_open(&block.batch, bytes) != 0)
+            return job_fail(job, "%s: a row batch was damaged on its way from the leader",
+                            c->label);
+        if (!job_archive_ok(job, archive_write_batch(&s->stream, bytes)))
+            return false;
+        job->archive.has_field_expiry |= reply_at(page, at + 1)->number != 0;
+        c->page_bytes = job_page_bytes(job, block.batch.plain_bytes, bytes.len);
+    }
+    uint64_t heads = count_heads(block) + backup_rows_count_heads(records);
+
+    s->heads += heads;
+    job->progress.done += heads;
+    *plain_bytes += block.batch.plain_bytes + records.len;
+    return job_archive_ok(job, backup_rows_write(&s->stream, records));
 }
 
 static bool take_page(struct copy *c)
@@ -245,26 +281,25 @@ static bool take_page(struct copy *c)
     if (reply_at(reply, 0)->type != REPLY_STRING || reply->number < 6 || changes > records.len ||
         (c->marks != NULL && !take_page_mark(reply, &c->marks[request.shard])))
         return job_unexpected_reply(job);
-    if (!job_archive_ok(job, backup_rows_write(&s->stream, records)))
-        return false;
-    uint64_t heads =
-        backup_rows_count_heads(slice_of(records.data + changes, records.len - changes));
+    size_t bytes = changes;
 
+    if (!job_archive_ok(job, backup_rows_write(&s->stream, slice_of(records.data, changes))) ||
+        !write_new_rows(c, s, reply, slice_of(records.data + changes, records.len - changes),
+                        &bytes))
+        return false;
     s->is_busy =
-        s->page > 0 && records.len > PAGE_BYTES + GROUP_COPY_BUSY_BYTES &&
+        s->page > 0 && bytes > request.bytes + GROUP_COPY_BUSY_BYTES &&
         (changes > 0 || (uint64_t)reply_at(reply, 3)->number != file->revision || s->is_busy);
     s->page++;
-    s->heads += heads;
     s->complete = reply_at(reply, 2)->number != 0;
     job->progress.total += (uint64_t)reply_at(reply, 5)->number - file->keys;
     file->revision = (uint64_t)reply_at(reply, 3)->number;
     file->seed = (uint64_t)reply_at(reply, 4)->number;
     file->keys = (uint64_t)reply_at(reply, 5)->number;
-    job->progress.done += heads;
     job->progress.keys = c->keys_before + job->progress.done;
-    job->progress.bytes += records.len;
+    job->progress.bytes += bytes;
     progress_show(&job->progress);
-    charge_page(c, s, records.len, changes);
+    charge_page(c, s, bytes, changes);
     return job->interrupted == NULL || !*job->interrupted;
 }
 
@@ -423,6 +458,7 @@ static enum outcome try_database(struct job *job, uint32_t database, struct back
                      .count = 1u << bits,
                      .marks = marks,
                      .cut_id = new_id(),
+                     .page_bytes = JOB_PAGE_BYTES,
                      .keys_before = job->progress.keys,
                      .shards = calloc(1u << bits, sizeof *c.shards)};
 
