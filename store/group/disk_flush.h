@@ -5,6 +5,7 @@
 #ifndef CLOCKWISE_STORE_GROUP_DISK_FLUSH_H
 #define CLOCKWISE_STORE_GROUP_DISK_FLUSH_H
 
+#include "store/group/disk_append.h"
 #include "store/group/disk_tree.h"
 #include "store/runs/runs_write.h"
 
@@ -20,6 +21,7 @@ struct disk_flush_limits {
 };
 
 struct disk_flush {
+    struct disk_batches batches; /* are written before the table */
     struct disk_walk next;
     uint64_t row_bytes; /* of the whole table; may be 0 */
     struct disk_progress during, after;

@@ -763,20 +763,17 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
 
     if (r->log.unreadable > disk_max(discard.index, r->log.state.base.point.index))
         disk_replica_fail(r, "read the log", -ERR_CORRUPT);
-    *news = (struct group_disk_news){
-        .synced = r->synced,
-        .discard = discard,
-        .flushed_rows = 1 + r->store->stats.flushed_rows + *disk_jobs_steps(r->store->jobs),
-        /* The memory tables also hold overwritten values, which no snapshot has. */
-        .snapshot_bytes = disk_snapshot_bytes(r) - disk_rows_memory(r->rows) +
-                          r->rows->live.row_bytes + r->rows->frozen.row_bytes +
-                          r->rows->runs.saved_bytes,
-        .log_room_bytes = disk_retention_room(r),
-        .damaged = r->damaged,
-        .unfit = r->space.admission == SPACE_FULL || r->stalled,
-        .space = r->space.level,
-        .admission = r->space.admission,
-        .failed = r->log.error != 0};
+    *news = (struct group_disk_news){.synced = r->synced,
+                                     .discard = discard,
+                                     .flushed_rows = 1 + r->store->stats.flushed_rows +
+                                                     *disk_jobs_steps(r->store->jobs),
+                                     .snapshot_bytes = disk_snapshot_sent_bytes(r),
+                                     .log_room_bytes = disk_retention_room(r),
+                                     .damaged = r->damaged,
+                                     .unfit = r->space.admission == SPACE_FULL || r->stalled,
+                                     .space = r->space.level,
+                                     .admission = r->space.admission,
+                                     .failed = r->log.error != 0};
     if (r->space.admission == SPACE_FULL && !news->failed)
         pace_deletes(r, news);
 }

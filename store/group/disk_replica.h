@@ -27,7 +27,11 @@ enum {
 
 struct disk_sender;
 
-enum { DISK_PIECE_HEAD = 18 }; /* see disk_snapshot.c */
+enum {
+    DISK_PIECE_HEAD = 18,
+    DISK_PIECE_EFFECTS = 1,
+    DISK_PIECE_BATCH = 2
+}; /* see disk_snapshot.c */
 
 struct disk_checkpoint {
     size_t len; /* 0: none */
@@ -127,6 +131,7 @@ struct disk_replica {
         uint64_t stream, pieces; /* 0: none has come since the start */
         bool ended;
         struct disk_rows *rows; /* NULL while no piece had a row */
+        uint64_t due_us;        /* of the flush of their queued batches */
         uint32_t waiting;       /* pieces in their live table */
         struct copy_throttle throttle;
         enum { DISK_STAGE_SOUND, DISK_STAGE_UNVERIFIED, DISK_STAGE_VERIFYING } check;
@@ -150,6 +155,7 @@ struct group_store {
     struct disk_shared shared;
     struct group_store_stats stats;
     struct compaction_conf compaction;
+    uint8_t protocol; /* see group_store_set_protocol() */
     bool vnodes_full; /* see group_store_set_vnodes_full() */
     uint8_t shard_bits[LIMIT_DATABASES];
     uint32_t replica_count; /* see group_store_replicas() */
@@ -245,6 +251,8 @@ void disk_snapshot_hurry(struct disk_replica *r);
 void disk_snapshot_callbacks(struct raft_host *host);
 uint64_t disk_snapshot_advance(struct disk_replica *r, uint64_t now_us);
 uint64_t disk_snapshot_bytes(const struct disk_replica *r);
+/* About how many bytes its pieces would have. */
+uint64_t disk_snapshot_sent_bytes(const struct disk_replica *r);
 /* The `snapshot_bytes` of struct group_disk. */
 uint64_t disk_snapshot_watch_bytes(void *context);
 void disk_snapshot_free(struct disk_replica *r);

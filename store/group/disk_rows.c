@@ -105,6 +105,8 @@ void disk_rows_free(struct disk_rows *r)
     lmdb_env_close(r->tree.env);
     disk_table_free(&r->live);
     disk_table_free(&r->frozen);
+    disk_append_free(&r->batches);
+    disk_append_free(&r->work.flush.batches);
     free(r->work.walk_memory);
     free(r);
 }
@@ -456,6 +458,8 @@ void disk_rows_freeze(struct disk_rows *r)
     r->deletes = (struct disk_deletes){0};
     r->flushing = true;
     disk_table_freeze(&r->live, &r->frozen);
+    r->work.flush.batches = r->batches;
+    r->batches = (struct disk_batches){0};
     r->work.largest = r->largest;
     r->largest = 0;
     if (r->applied.point.index > r->flushed.complete)
@@ -490,7 +494,8 @@ static int create_file(struct disk_rows *r)
 
 static int write_nodes(struct disk_rows *r)
 {
-    int err = disk_flush_step(&r->work.tree, &r->work.flush);
+    struct disk_flush *f = &r->work.flush;
+    int err = (f->batches.first != NULL ? disk_append_step : disk_flush_step)(&r->work.tree, f);
     /* During the next job, the reader's snapshot would keep the pages of this one from being reused. */
     int released = err == -ERR_DISKFULL ? runs_release_pages(r->work.tree.env) : 0;
 
@@ -511,6 +516,13 @@ static int write_step(struct disk_rows *r)
     struct disk_flush *f = &r->work.flush;
     uint64_t bytes_left = r->frozen.row_bytes - f->next.passed_bytes;
 
+    if (f->batches.first != NULL) {
+        int err = write_nodes(r);
+
+        if (err != 0 || f->batches.first != NULL)
+            return err;
+        disk_tree_visit_pinned(&r->work.tree, pin_row, r);
+    }
     if (r->work.disk_full && !f->retried) {
         f->retried = true;
         f->tombstones = disk_table_tombstones_first(&f->next, disk_jobs_steps(r->jobs));
@@ -576,8 +588,10 @@ static void end_flush(struct disk_job *job)
     r->stats->flushed_rows += written - r->frozen_written;
     r->frozen_written = written;
     r->frozen_written_bytes = created ? 0 : r->work.flush.next.passed_bytes;
-    if (created || !disk_table_walk_ended(&r->work.flush.next))
+    if (created || r->work.flush.batches.first != NULL ||
+        !disk_table_walk_ended(&r->work.flush.next))
         return;
+    disk_append_free(&r->work.flush.batches);
     ASSERT(r->frozen_written == r->frozen.count && r->frozen_written_bytes == r->frozen.row_bytes);
     free(r->work.walk_memory);
     r->work.walk_memory = NULL;

@@ -46,6 +46,8 @@ struct disk_rows {
     const char *dir;
     struct disk_tree tree;
     struct disk_table live, frozen;
+    struct disk_batches
+        batches; /* of a snapshot. They are older than `live`, and no read sees them before their flush. */
 
     struct raft_base applied;     /* the caller keeps it up to date */
     struct disk_progress flushed; /* what the file says */
@@ -123,7 +125,9 @@ void disk_rows_free(struct disk_rows *r);
 
 static inline size_t disk_rows_memory(const struct disk_rows *r)
 {
-    return r == NULL ? 0 : r->live.bytes + r->frozen.bytes;
+    return r == NULL
+               ? 0
+               : r->live.bytes + r->frozen.bytes + r->batches.bytes + r->work.flush.batches.bytes;
 }
 
 static inline uint64_t disk_rows_disk_bytes(const struct disk_rows *r)

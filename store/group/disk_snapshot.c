@@ -1,6 +1,6 @@
 /* Sends snapshots. Runs in the event loop; background jobs read the rows.
  *
- *   piece   checksum(8) version(1) last(1) stream(8), then effects as in core/linearizable/data/data_effects.h
+ *   piece   checksum(8) kind(1) last(1) stream(8), then a row batch (base/row_batch.h) or effects (core/linearizable/data/data_effects.h)
  *   cursor  version(1) scan_ended(1) between_fragments(1) index(8) term(8) time_ms(8) revision(8) epoch(8) generation(8) next key
  *
  * The checksum covers the rest, and is seeded with the number of the piece. The stream is random. Pieces
@@ -15,6 +15,7 @@
 #include "base/hash.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_fragment.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -24,6 +25,7 @@ enum {
     WINDOW_BYTES = 8 << 20, /* of all senders of a worker; each may always have one piece */
     KEPT_PIECES = 2 * RAFT_SNAPSHOT_WINDOW, /* in flight or read ahead */
     READ_STEPS = 16, /* of a scan in a row, as many bytes as a step of a flush */
+    BATCH_STEPS = 2, /* for a row batch, which may have to carry a dictionary */
     LOG_PIECE_BYTES = 1 << 20,
     CURSOR_HEAD = 51
 };
@@ -68,6 +70,21 @@ uint64_t disk_snapshot_bytes(const struct disk_replica *r)
 
     unused += disk_min(rows->runs.garbage_bytes, rows->file_bytes - unused);
     return rows->file_bytes - unused + disk_rows_memory(rows);
+}
+
+/* The rows of a B-tree are few and plain, and belong in the receiver's B-tree. */
+static bool sends_batches(const struct disk_replica *r)
+{
+    return r->store->protocol >= PROTOCOL_ROW_BATCHES && r->rows->runs.runs > 0;
+}
+
+/* The memory tables also hold overwritten values, which no snapshot has. */
+uint64_t disk_snapshot_sent_bytes(const struct disk_replica *r)
+{
+    const struct disk_rows *rows = r->rows;
+
+    return disk_snapshot_bytes(r) - disk_rows_memory(rows) + rows->live.row_bytes +
+           rows->frozen.row_bytes + (sends_batches(r) ? 0 : rows->runs.saved_bytes);
 }
 
 uint64_t disk_snapshot_watch_bytes(void *context)
@@ -240,7 +257,8 @@ static void seal_piece(struct disk_replica *r, struct disk_sender *s, uint64_t n
     ASSERT(len >= DISK_PIECE_HEAD && !s->read.pending);
     ASSERT(s->step == SENDER_WANTED || s->step == SENDER_READING);
     encode_cursor(s, &s->cursors[s->sealed % KEPT_PIECES]);
-    p[8] = DISK_VERSION;
+    p[8] = s->step == SENDER_READING && s->read.scan.writes_batch ? DISK_PIECE_BATCH
+                                                                  : DISK_PIECE_EFFECTS;
     p[9] = last;
     store_le64(p + 10, s->stream);
     store_le64(p, hash64_seed(p + 8, len - 8, s->sealed++));
@@ -351,6 +369,9 @@ static uint64_t advance_sender(struct disk_replica *r, size_t slot, uint64_t now
         s->step = SENDER_READING;
         s->complete = s->exact ? r->rows->flushed.complete : 0;
         s->read.out = piece_at(s, s->sealed);
+        s->read.scan.writes_batch = sends_batches(r);
+        if (s->read.scan.writes_batch && s->read.extra_steps < BATCH_STEPS)
+            s->read.extra_steps = BATCH_STEPS - 1;
         r->sender_steps += 1 + s->read.extra_steps;
         r->next_sender = slot + 1;
         disk_rows_read(r->rows, &s->read);

@@ -1,5 +1,5 @@
-/* Receives snapshots. The pieces go through the tables of new rows, which a state record then names. Runs in the event
- * loop; background jobs write and verify the rows.
+/* Receives snapshots. The pieces fill new rows, which a state record then names. Row batches are appended to their file, and effects
+ * go through their memory tables. Runs in the event loop; background jobs write and verify the rows.
  *
  *   staged   checksum(8) version(8) rows(8), then Raft's checkpoint of the last piece that is in those rows' file, then commits(8)
  *
@@ -20,7 +20,12 @@
 enum {
     FILE_HEAD = 24,
     FILE_TAIL = 8,
-    WAITING_PIECES = 4,        /* so many wait for the next flush before the sender is held back */
+    WAITING_PIECES =
+        4, /* so many with effects wait for the next flush before the sender is held back */
+    QUEUE_BYTES = 8 << 20, /* likewise for row batches. A flush waits for so many, */
+    QUEUE_US = 1000000,    /* ... or for so long */
+    QUEUE_SHARE = 4,       /* of the tables' budget is the most for a queue */
+    SHARD_QUEUE_MIN = 1 << 20,
     IN_FLIGHT_BYTES = 4 << 20, /* beyond the memory budget, for pieces that were sent by then */
     VERIFY_STEPS = 32,         /* of a scan in one job; the verification must outrun the flushes */
     STUCK_US = 3000000,        /* a replica that lacks room for so long does not get it by itself */
@@ -44,11 +49,24 @@ void disk_stage_discard(struct disk_replica *r)
     r->stage = (struct disk_stage){0};
 }
 
+static bool awaits_flush(const struct disk_rows *rows)
+{
+    return rows->live.count > 0 || rows->batches.bytes > 0;
+}
+
+static bool queue_is_full(const struct disk_replica *r)
+{
+    uint64_t most = disk_min(QUEUE_BYTES, disk_memory_table_budget(r->store) / QUEUE_SHARE + 1);
+
+    return r->stage.rows->batches.bytes >= disk_share(r, most, SHARD_QUEUE_MIN) ||
+           disk_replica_tables_full(r, r->stage.rows);
+}
+
 static bool stage_is_on_disk(const struct disk_stage *stage)
 {
     ASSERT(!stage->ended || stage->pieces > 0);
     return stage->ended && stage->check == DISK_STAGE_SOUND &&
-           (stage->rows == NULL || (!stage->rows->flushing && stage->rows->live.count == 0));
+           (stage->rows == NULL || (!stage->rows->flushing && !awaits_flush(stage->rows)));
 }
 
 static void log_discarded(const struct disk_replica *r, int err)
@@ -148,7 +166,9 @@ uint64_t disk_stage_advance(struct disk_replica *r, uint64_t now_us)
     if (rows->job.busy)
         disk_snapshot_hurry(r);
     advance_checkpoint(r);
-    if (!rows->flushing && rows->live.count > 0) {
+    if (stage->ended || stage->waiting > 0 || queue_is_full(r))
+        stage->due_us = 0;
+    if (!rows->flushing && awaits_flush(rows) && now_us >= stage->due_us) {
         rows->flushed.complete =
             disk_max(rows->flushed.complete, newest_checkpoint(stage).complete);
         disk_rows_freeze(rows);
@@ -156,7 +176,8 @@ uint64_t disk_stage_advance(struct disk_replica *r, uint64_t now_us)
         stage->waiting = 0;
     }
     advance_verification(r);
-    return disk_min(disk_replica_flush(r, rows, now_us),
+    return disk_min(!rows->flushing && awaits_flush(rows) ? stage->due_us
+                                                          : disk_replica_flush(r, rows, now_us),
                     stage->throttle.due_us > now_us ? stage->throttle.due_us : DISK_NEVER);
 }
 
@@ -166,12 +187,24 @@ static bool awaits_deletion(const struct disk_replica *r)
     return r->retired != NULL && r->retired->next_retired != NULL;
 }
 
-static int stage_rows(struct disk_replica *r, struct slice effects)
+/* A flush writes its batches first, so the effects of earlier pieces need a flush of their own. */
+static int queue_batch(struct disk_stage *stage, struct slice batch)
+{
+    if (stage->waiting > 0) {
+        stage->waiting = WAITING_PIECES;
+        return -ERR_AGAIN;
+    }
+    if (stage->rows->batches.bytes == 0)
+        stage->due_us = clock_mono_us() + QUEUE_US;
+    return disk_append_add(&stage->rows->batches, batch);
+}
+
+static int stage_rows(struct disk_replica *r, uint8_t kind, struct slice body)
 {
     struct disk_stage *stage = &r->stage;
 
     ASSERT(!stage->ended);
-    if (effects.len == 0)
+    if (body.len == 0)
         return 0;
     if (stage->rows == NULL) {
         if (awaits_deletion(r))
@@ -184,7 +217,9 @@ static int stage_rows(struct disk_replica *r, struct slice effects)
     if (disk_replica_tables_full(r, stage->rows) &&
         disk_memory_usage(r).tables >= disk_memory_table_budget(r->store) + IN_FLIGHT_BYTES)
         return -ERR_AGAIN;
-    int err = disk_rows_apply(stage->rows, effects);
+    if (kind == DISK_PIECE_BATCH)
+        return queue_batch(stage, body);
+    int err = disk_rows_apply(stage->rows, body);
 
     stage->waiting += err == 0;
     return err;
@@ -210,8 +245,9 @@ static int snapshot_stage(void *context, uint64_t piece, struct slice data, bool
 
     ASSERT(r->life == DISK_OPEN);
     if (data.len < DISK_PIECE_HEAD || data.len > LIMIT_GROUP_MESSAGE ||
-        load_le64(p) != hash64_seed(p + 8, data.len - 8, piece) || p[8] != DISK_VERSION ||
-        p[9] > 1 || load_le64(p + 10) == 0)
+        load_le64(p) != hash64_seed(p + 8, data.len - 8, piece) ||
+        (p[8] != DISK_PIECE_EFFECTS && p[8] != DISK_PIECE_BATCH) || p[9] > 1 ||
+        load_le64(p + 10) == 0)
         return -ERR_FORMAT;
     uint64_t stream = load_le64(p + 10);
 
@@ -225,7 +261,7 @@ static int snapshot_stage(void *context, uint64_t piece, struct slice data, bool
     }
     if (stream != stage->stream || piece != stage->pieces || stage->ended)
         return -ERR_FORMAT;
-    int err = stage_rows(r, slice_of(p + DISK_PIECE_HEAD, data.len - DISK_PIECE_HEAD));
+    int err = stage_rows(r, p[8], slice_of(p + DISK_PIECE_HEAD, data.len - DISK_PIECE_HEAD));
 
     if (err == 0) {
         copy_throttle_charge(&stage->throttle, data.len, clock_mono_us());
@@ -246,8 +282,8 @@ static bool snapshot_ready(void *context)
         return stage_is_on_disk(stage);
     if (stage->rows == NULL)
         return !awaits_deletion(r);
-    return stage->rows->error == 0 && stage->waiting < WAITING_PIECES &&
-           !disk_replica_tables_full(r, stage->rows) && stage->throttle.due_us <= clock_mono_us();
+    return stage->rows->error == 0 && stage->waiting < WAITING_PIECES && !queue_is_full(r) &&
+           stage->throttle.due_us <= clock_mono_us();
 }
 
 static struct slice snapshot_checkpoint(void *context)
@@ -275,7 +311,7 @@ static void install(void *context, const struct raft_base *base, uint64_t comple
         rows = r->rows;
         whole = false;
     }
-    ASSERT(rows == r->rows || (!rows->flushing && rows->live.count == 0));
+    ASSERT(rows == r->rows || (!rows->flushing && !awaits_flush(rows)));
     state.base = *base;
     if (!keep_log)
         state.last_index = base->point.index;

@@ -5,6 +5,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/number.h"
+#include "base/row_batch.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/group/group_pinned.h"
 #include "store/fs/file.h"
@@ -91,32 +93,53 @@ int disk_tree_seek(const struct disk_tree *t, struct mixed_cursor *c, struct sli
     return t->env != NULL ? mixed_table_seek(c, key) : -ERR_NOTFOUND;
 }
 
+/* data_snapshot_skips() reads the state row. */
+static int read_scanned(const struct disk_scan *scan, struct mixed_cursor *c,
+                        struct stored_value *value)
+{
+    struct slice plain = {0};
+
+    if (scan->writes_batch && c->key.data[0] != DATA_SPACE_STATE)
+        return mixed_table_stored(c, value);
+    int err = mixed_table_value(c, &plain);
+
+    *value = stored_value_plain(plain);
+    return err;
+}
+
 int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t limit, struct buf *out)
 {
     ASSERT(t->env != NULL && limit > 0);
-    ASSERT(!scan->ended);
+    ASSERT(!scan->ended && (out != NULL || !scan->writes_batch));
     struct mixed_cursor c = {.table = {.db = LMDB_DATA, .writer = true}, .scrubs = true};
     struct data_effect added;
     struct data_row_key next;
-    struct slice value;
+    struct row_batch_writer batch;
+    struct stored_value value;
     /* The writer's side serves as a second reader: no flush runs at the same time. */
     int err = lmdb_write_begin(t->env);
 
     if (err != 0)
         return err;
     scan->rows = scan->bytes = 0;
+    if (scan->writes_batch)
+        row_batch_begin(&batch, out);
     residency_read_ahead(LIMIT_COLD_MISSES);
     err = disk_tree_seek(t, &c, run_key_slice(&scan->from));
-    while (err == 0 && scan->bytes < limit && (err = mixed_table_value(&c, &value)) == 0) {
+    while (err == 0 && scan->bytes < limit && (err = read_scanned(scan, &c, &value)) == 0) {
         if (out != NULL &&
-            data_snapshot_skips(&scan->snapshot, (struct data_row){c.key, value}, &next)) {
+            data_snapshot_skips(&scan->snapshot, (struct data_row){c.key, value.bytes}, &next)) {
             err = disk_tree_seek(t, &c, data_row_slice(&next));
             continue;
         }
-        if (out != NULL)
-            err = data_effects_add(out, DATA_EFFECT_PUT, c.key, &value, 1, &added);
+        if (scan->writes_batch)
+            row_batch_add(&batch, c.key, &value);
+        else if (out != NULL)
+            err = data_effects_add(out, DATA_EFFECT_PUT, c.key, &value.bytes, 1, &added);
         scan->rows++;
-        scan->bytes += ROW_OVERHEAD + c.key.len + value.len;
+        scan->bytes += ROW_OVERHEAD + c.key.len + value.bytes.len;
+        if (scan->writes_batch) /* it may have added a dictionary, or expanded the value */
+            scan->bytes = max_u64(scan->bytes, row_batch_len(&batch));
         if (err == 0)
             err = mixed_table_next(&c);
     }
@@ -125,7 +148,9 @@ int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t lim
     residency_end_read_ahead();
     scan->ended = err == -ERR_NOTFOUND;
     lmdb_write_abort(t->env);
-    return scan->ended ? 0 : err;
+    if (err != 0 && !scan->ended)
+        return err;
+    return scan->writes_batch ? row_batch_end(&batch) : 0;
 }
 
 /* The progress row. */

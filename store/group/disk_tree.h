@@ -75,11 +75,13 @@ int disk_tree_punch(const struct disk_tree *t, uint64_t keep_bytes, bool quick, 
 struct disk_scan {
     struct run_key from;
     bool ended;
+    bool writes_batch;
     uint64_t rows, bytes; /* of the last step */
     struct data_snapshot snapshot;
 };
 
-/* Verify about `limit` bytes of rows, and append those that a snapshot needs to `out` as effects unless it is NULL. */
+/* Verify about `limit` bytes of rows. Unless `out` is NULL, append those that a snapshot needs: as effects, or with `writes_batch` as one
+ * row batch. Its values are not decompressed, and count with their stored bytes. */
 int disk_tree_scan(const struct disk_tree *t, struct disk_scan *scan, size_t limit,
                    struct buf *out);
 

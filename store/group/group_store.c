@@ -282,6 +282,11 @@ void group_store_set_most_replicas(struct group_store *s, uint64_t most)
     s->most_replicas = most;
 }
 
+void group_store_set_protocol(struct group_store *s, uint8_t protocol)
+{
+    s->protocol = protocol;
+}
+
 void group_store_set_vnodes_full(struct group_store *s, bool full)
 {
     if (s->vnodes_full == full)

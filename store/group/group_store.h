@@ -94,6 +94,9 @@ void group_store_set_most_replicas(struct group_store *s, uint64_t most);
 /* Does database 0 refuse writes for lack of disk space? The replicas then free what they can. */
 void group_store_set_vnodes_full(struct group_store *s, bool full);
 
+/* The version that all members speak (core/protocol.h). It is 0 at first. */
+void group_store_set_protocol(struct group_store *s, uint8_t protocol);
+
 /* Flush all open replicas, then compact each file that has enough free pages. */
 void group_store_compact(struct group_store *s);
 

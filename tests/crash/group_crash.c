@@ -7,6 +7,7 @@
  * The next round starts from one of those states, so recovery is cut as well. With --sample N, only one in N moments
  * outside recovery is cut, so that a short run has several rounds.
  * Before the rounds, --refills times a replica loses power while it receives a snapshot, and must then complete that.
+ * Sorted runs travel as row batches, so those cuts hit their appends.
  * The replica converts a B-tree above --btree-bytes to sorted runs. With 0 it keeps the B-tree. */
 #include "base/log.h"
 #include "store/fs/file.h"
@@ -22,7 +23,7 @@
 #include <unistd.h>
 
 enum { EXTRA_STATES = 20000, STEPS = 150, WRITES_MAX = 4096, ROUNDS_PER_REPLICA = 3 };
-enum { REPLICAS_MAX = 8, BALLAST_ROWS = 240, BALLAST_BYTES = 5000 };
+enum { REPLICAS_MAX = 8, BALLAST_ROWS = 900, BALLAST_BYTES = 12000 };
 
 struct write {
     struct rig_image image;
@@ -355,17 +356,31 @@ static struct slice ballast_key(uint32_t row, char out[RIG_KEY_BYTES])
     return slice_of(out, (size_t)snprintf(out, RIG_KEY_BYTES, "%c%05u", DATA_SPACE_EPOCH, row));
 }
 
+/* Values of every layout in runs. Half of each is random. */
+static struct slice ballast_value(uint32_t row, uint8_t out[BALLAST_BYTES])
+{
+    static const size_t lengths[] = {40, 700, 3000, 5000, 200, BALLAST_BYTES};
+    size_t len = lengths[row % (sizeof lengths / sizeof *lengths)];
+
+    memset(out, (int)row, len);
+    for (uint64_t at = 0; at + 8 <= len / 2; at += 8)
+        store_le64(out + at, hash64_seed(&at, sizeof at, row));
+    return slice_of(out, len);
+}
+
 static void add_ballast(struct rig *r)
 {
-    static const uint8_t bytes[BALLAST_BYTES];
-    const struct slice value = slice_of(bytes, sizeof bytes);
+    uint8_t bytes[BALLAST_BYTES];
     char key[RIG_KEY_BYTES];
     struct data_effect added;
 
     buf_clear(&r->effects);
-    for (uint32_t row = 0; row < BALLAST_ROWS; row++)
+    for (uint32_t row = 0; row < BALLAST_ROWS; row++) {
+        const struct slice value = ballast_value(row, bytes);
+
         ASSERT(data_effects_add(&r->effects, DATA_EFFECT_PUT, ballast_key(row, key), &value, 1,
                                 &added) == 0);
+    }
     ASSERT(disk_rows_apply(rig_rows(r), buf_slice(&r->effects)) == 0);
 }
 
@@ -379,10 +394,13 @@ static void open_receiver(struct rig *r, const char *dir)
 static void cut_refills(struct rand *rand)
 {
     struct rig *from = &replicas->other, *to = &replicas->live;
+    uint8_t bytes[BALLAST_BYTES];
     char key[RIG_KEY_BYTES];
     struct slice value;
 
     start_replicas();
+    if (btree_bytes != 0)
+        from->store->conf.btree_bytes = btree_bytes;
     rig_write(from, 100);
     add_ballast(from);
     rig_write(from, 1);
@@ -392,6 +410,7 @@ static void cut_refills(struct rand *rand)
     size_t first = recorder_now();
     uint64_t pieces = rig_snapshot(from, to, 5);
 
+    ASSERT(btree_bytes == 0 || to->store->stats.flushed_rows < BALLAST_ROWS / 2);
     rig_close(to);
     recorder_end();
     rig_write(from, 50);
@@ -403,7 +422,7 @@ static void cut_refills(struct rand *rand)
         rig_catch_up(to);
         for (uint32_t row = 0; row < BALLAST_ROWS; row++)
             ASSERT(to->disk->get(to->context, ballast_key(row, key), &value) == 0 &&
-                   value.len == BALLAST_BYTES);
+                   slice_equal(value, ballast_value(row, bytes)));
         rig_close(to);
         recorder_remove(cut_dir);
     }

@@ -10,6 +10,7 @@
 #include "base/varint.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
+#include "core/protocol.h"
 #include "store/group/disk_replica.h"
 
 #include <poll.h>
@@ -207,6 +208,7 @@ static inline int rig_open_as(struct rig *r, uint64_t founding, bool create)
     ASSERT(group_store_open(&r->store, &r->conf) == 0);
     if (r->conf.btree_bytes == 0)
         r->store->conf.btree_bytes = UINT64_MAX;
+    group_store_set_protocol(r->store, PROTOCOL_NEWEST);
     int err = rig_open_replica(r, founding, create);
 
     if (err != 0)

@@ -239,6 +239,14 @@ static int await_piece(struct rig *r, uint64_t piece, struct slice *data, bool *
     return err;
 }
 
+/* A snapshot counts compressed bytes. */
+static struct slice fill_with_noise(uint8_t *bytes, size_t len)
+{
+    for (size_t at = 0; at + 8 <= len; at += 8)
+        store_le64(bytes + at, hash64(&at, sizeof at));
+    return slice_of(bytes, len);
+}
+
 /* The first piece has the rows a and b, and leaves more to read. */
 static void begin_exact_snapshot(struct rig *a)
 {
@@ -248,6 +256,7 @@ static void begin_exact_snapshot(struct rig *a)
     bool last;
 
     start(a);
+    fill_with_noise(large, sizeof large);
     add_effect(a, "\003a", &(struct slice){0});
     add_effect(a, "\003b", &(struct slice){large, sizeof large});
     add_effect(a, "\003c", &(struct slice){0});
@@ -530,9 +539,9 @@ static void rows_from_a_snapshot_are_flushed_once_they_are_complete(void **state
 
 static void a_snapshot_in_pieces_fills_an_empty_replica(void **state)
 {
-    static const uint8_t bytes[4000];
+    static uint8_t bytes[8000];
     struct fixture *f = *state;
-    const struct slice value = slice_of(bytes, sizeof bytes);
+    const struct slice value = fill_with_noise(bytes, sizeof bytes);
     struct slice found;
     char key[16];
 

@@ -328,6 +328,158 @@ static void deleted_collections_and_old_epochs_free_their_pages_within_seconds(v
     assert_in_range(used_bytes(a), 0, before / 2);
 }
 
+/* Snapshots in row batches. */
+
+enum { DOCUMENTS = 3000, DOCUMENT_BYTES = 3000 };
+
+/* A quarter of it is random. */
+static struct slice document(uint32_t number, char key[RIG_KEY_BYTES])
+{
+    static uint8_t bytes[DOCUMENT_BYTES];
+
+    snprintf(key, RIG_KEY_BYTES, "%cdoc%05u", DATA_SPACE_EPOCH, number);
+    for (uint64_t at = 0; at + 8 <= sizeof bytes / 4; at += 8)
+        store_le64(bytes + at, hash64_seed(&at, sizeof at, number));
+    return slice_of(bytes, sizeof bytes);
+}
+
+/* The key of a pinned row. */
+static const char state_key[] = {DATA_SPACE_STATE, 0};
+
+static void start_with_documents(struct fixture *f)
+{
+    char key[RIG_KEY_BYTES];
+
+    free_bytes = DISK_BYTES;
+    limit_files(RLIM_INFINITY);
+    f->a.conf.memory_bytes = f->b.conf.memory_bytes = 64 << 20;
+    start(&f->a);
+    add_effect(&f->a, state_key, &(struct slice){(const uint8_t *)"state", 5});
+    for (uint32_t i = 0; i < DOCUMENTS; i++) {
+        const struct slice value = document(i, key);
+
+        add_effect(&f->a, key, &value);
+    }
+    commit_effects(&f->a);
+    assert_int_equal(rig_open_as(&f->b, RIG_FOUNDING, true), 0);
+}
+
+/* `before_piece` may be NULL. Returns the number of pieces. */
+static uint64_t copy_documents(struct fixture *f, void (*before_piece)(struct fixture *, uint64_t))
+{
+    struct raft_point point;
+    struct slice value;
+    char key[RIG_KEY_BYTES];
+    uint64_t pieces = 0;
+
+    assert_false(rig_open_snapshot(&f->a, &f->b, &point));
+    do
+        if (before_piece != NULL)
+            before_piece(f, pieces);
+    while (!rig_send_piece(&f->a, &f->b, pieces++, point, false));
+    const struct raft_base base = rig_base(point);
+
+    f->b.disk->log.install(f->b.context, &base, point.index, false);
+    assert_int_equal(f->b.disk->get(f->b.context, slice_str(state_key), &value), 0);
+    assert_true(slice_equal(value, slice_str("state")));
+    for (uint32_t i = 0; i < DOCUMENTS; i++) {
+        const struct slice expected = document(i, key);
+
+        assert_int_equal(f->b.disk->get(f->b.context, slice_str(key), &value), 0);
+        assert_true(slice_equal(value, expected));
+    }
+    assert_int_equal(disk_rows_memory(rig_rows(&f->b)), 0);
+    return pieces;
+}
+
+static void a_snapshot_stays_compressed_and_passes_no_memory_table(void **state)
+{
+    struct fixture *f = *state;
+
+    start_with_documents(f);
+    assert_in_range(copy_documents(f, NULL), 2, 6);
+    assert_int_equal(stats_of(&f->b).flushed_rows, 0);
+    assert_true(rig_rows(&f->b)->runs.saved_bytes > DOCUMENTS * DOCUMENT_BYTES / 2);
+    assert_true(f->a.news.snapshot_bytes < DOCUMENTS * DOCUMENT_BYTES / 2);
+}
+
+static void a_receiver_without_compression_expands_the_batches(void **state)
+{
+    struct fixture *f = *state;
+
+    f->b.conf.no_compression = true;
+    start_with_documents(f);
+    copy_documents(f, NULL);
+    assert_int_equal(rig_rows(&f->b)->runs.saved_bytes, 0);
+}
+
+static void change_protocol(struct fixture *f, uint64_t piece)
+{
+    group_store_set_protocol(f->a.store, piece % 4 < 2 ? PROTOCOL_OLDEST : PROTOCOL_NEWEST);
+}
+
+static void effects_and_batches_may_alternate(void **state)
+{
+    struct fixture *f = *state;
+
+    f->b.conf.btree_bytes = 64 << 20;
+    start_with_documents(f);
+    copy_documents(f, change_protocol);
+    assert_in_range(stats_of(&f->b).flushed_rows, 1, DOCUMENTS - 1);
+}
+
+static uint64_t full_turns;
+
+static void free_the_disk_later(struct rig *r)
+{
+    struct disk_rows *rows = ((struct disk_replica *)r->context)->stage.rows;
+
+    if (rows == NULL || rows->error != -ERR_DISKFULL || rows->retry_us == 0)
+        return;
+    assert_false(r->news.failed);
+    if (++full_turns == 4)
+        limit_files(RLIM_INFINITY);
+    rows->retry_us = 0;
+    disk_replica_wake(r->context);
+}
+
+static void fill_the_receiver(struct fixture *f, uint64_t piece)
+{
+    if (piece == 1)
+        limit_files(1 << 20);
+    f->b.turned = free_the_disk_later;
+}
+
+static void a_full_disk_pauses_a_snapshot(void **state)
+{
+    start_with_documents(*state);
+    copy_documents(*state, fill_the_receiver);
+    assert_true(full_turns >= 4);
+}
+
+static void stage_a_forged_batch(struct fixture *f, uint64_t piece)
+{
+    struct buf forged = {0};
+    struct slice data;
+
+    while (f->a.disk->log.snapshot_read(f->a.context, &rig_receiver, piece, &data,
+                                        &(bool){false}) != 0)
+        rig_wait(&f->a);
+    assert_int_equal(buf_append(&forged, data.data, data.len), 0);
+    buf_head(&forged)[data.len / 2] ^= 1;
+    store_le64(buf_head(&forged), hash64_seed(buf_head(&forged) + 8, data.len - 8, piece));
+    assert_int_equal(f->b.disk->log.snapshot_stage(f->b.context, piece, buf_slice(&forged), false,
+                                                   slice_of(NULL, 0)),
+                     -ERR_FORMAT);
+    buf_free(&forged);
+}
+
+static void a_damaged_batch_in_a_sound_piece_is_refused(void **state)
+{
+    start_with_documents(*state);
+    copy_documents(*state, stage_a_forged_batch);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -339,6 +491,11 @@ int main(void)
         TEST_WITH_RUNS(deleting_some_rows_needs_room_for_one_range),
         TEST_WITH_RUNS(deletes_are_flushed_without_room_for_any_merge),
         TEST_WITH_RUNS(rows_that_were_deleted_earlier_free_their_pages_when_the_disk_fills),
+        TEST_WITH_RUNS(a_snapshot_stays_compressed_and_passes_no_memory_table),
+        TEST_WITH_RUNS(a_receiver_without_compression_expands_the_batches),
+        TEST_WITH_RUNS(effects_and_batches_may_alternate),
+        TEST_WITH_RUNS(a_full_disk_pauses_a_snapshot),
+        TEST_WITH_RUNS(a_damaged_batch_in_a_sound_piece_is_refused),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -770,6 +770,7 @@ void group_host_view(struct worker *w)
     group_host_publish(w);
     group_report_view(&h->report);
     group_store_set_shards(h->store, w->view.shards);
+    group_store_set_protocol(h->store, ring_protocol(&w->view));
     group_set_budget(h->set, set_budget(w));
     group_set_view(h->set, &w->view, &w->ring_index);
 }
