@@ -34,6 +34,12 @@ static inline bool stored_value_is_compressed(const struct stored_value *v)
     return v->bytes.len < v->plain_len;
 }
 
+/* The first plain bytes that need no decompression. */
+static inline struct slice stored_value_start(const struct stored_value *v)
+{
+    return stored_value_is_compressed(v) ? slice_of(v->bytes.data, STORED_PLAIN_PREFIX) : v->bytes;
+}
+
 /* Write the plain_len bytes of a compressed value. Errors as of compress_decode_with(). */
 int stored_value_decompress(const struct stored_value *v, uint8_t *out);
 
