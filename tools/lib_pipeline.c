@@ -196,10 +196,20 @@ int pipeline_encode(struct buf *out, size_t count, const struct slice *words)
     return rc;
 }
 
+static void add_pending(struct pipeline *p, size_t count)
+{
+    if (p->pending == 0) {
+        p->idle_since_us = 0;
+        p->in_flight = false;
+        if (p->error != 0)
+            buf_clear(&p->out);
+    }
+    p->pending += count;
+}
+
 void pipeline_add_encoded(struct pipeline *p, size_t count, struct slice commands)
 {
-    ASSERT(p->pending > 0);
-    p->pending += count;
+    add_pending(p, count);
     if (commands.len > 0 &&
         (buf_append(&p->out, commands.data, commands.len) != 0 ||
          (p->keeps_commands && buf_append(&p->unanswered, commands.data, commands.len) != 0)))
@@ -208,12 +218,7 @@ void pipeline_add_encoded(struct pipeline *p, size_t count, struct slice command
 
 void pipeline_begin(struct pipeline *p, size_t count)
 {
-    if (p->pending++ == 0) {
-        p->idle_since_us = 0;
-        p->in_flight = false;
-        if (p->error != 0)
-            buf_clear(&p->out);
-    }
+    add_pending(p, 1);
     append(p, '*', count, NULL);
 }
 

@@ -114,7 +114,7 @@ void pipeline_text(struct pipeline *p, const char *word);
 void pipeline_number(struct pipeline *p, int64_t word);
 
 /* For commands that the caller keeps. The first appends one to `out`, and returns 0 or -ERR_NOMEM. The second queues `count` of
- * them behind a pending command. */
+ * them. */
 int pipeline_encode(struct buf *out, size_t count, const struct slice *words);
 void pipeline_add_encoded(struct pipeline *p, size_t count, struct slice commands);
 

@@ -6,6 +6,7 @@
 #include "core/available/pages/page.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/group/group_place.h"
+#include "core/protocol.h"
 #include "core/ring/endpoint.h"
 #include "workers/available/handlers/cmd_mergeable.h"
 #include "workers/available/order/call_key.h"
@@ -460,6 +461,9 @@ enum call_result cmd_cw_restore(struct call *call)
         return cmd_admin_gate(call, "restore");
     if (call_is(call, 1, "scripts"))
         return scripts_restore(call);
+    if (call_is(call, 1, "database") && call_is(call, verb, "batch") &&
+        ring_protocol(call->engine->view) < PROTOCOL_ROW_BATCHES)
+        return call_error(call, "TRYAGAIN row batches wait until all members are upgraded");
     if (call_is(call, 1, "database"))
         return send_to_leader(call, call_is(call, verb, "status")  ? 0
                                     : call_is(call, verb, "begin") ? GROUP_WRITE | GROUP_FREES

@@ -140,8 +140,10 @@ bool data_count_step(struct data_txn *txn, uint32_t most)
         return false;
     data_txn_start_command(txn);
     txn->inspects = true;
+    data_txn_omit_values(txn, true);
     if (txn->state.count_phase == DATA_COUNT_HEADS)
         count_heads(txn, &budget);
+    data_txn_omit_values(txn, false);
     if (txn->state.count_phase == DATA_COUNT_ITEMS)
         count_values(txn, &budget);
     /* These bytes are not new, so data_evict_step() evicts for them, in slices. */

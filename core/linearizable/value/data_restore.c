@@ -1,13 +1,15 @@
 /* Loads and checks the rows of a backup (core/linearizable/value/data_restore.h). Pure.
  *
  *   row       key    value
- *   restore   0x06   the fields of struct restore, each 8 bytes, little-endian */
+ *   restore   0x06   the fields of struct restore, each 8 bytes, little-endian
+ *
+ * The fields from `audit_key` on are absent until the first BATCH, which needs PROTOCOL_ROW_BATCHES. */
 #include "core/linearizable/value/data_restore.h"
 
 #include "base/err.h"
 #include "base/number.h"
 #include "core/limits.h"
-#include "core/linearizable/collection/collection.h"
+#include "core/linearizable/collection/collection_audit.h"
 #include "core/linearizable/collection/collection_row.h"
 #include "core/linearizable/collection/hash_expiry.h"
 #include "core/linearizable/data/data_bytes.h"
@@ -18,6 +20,7 @@
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
+#include "core/linearizable/data/data_stage.h"
 #include "core/linearizable/stream/stream.h"
 
 #define SCRIPT_NAME_BYTES 40
@@ -34,36 +37,41 @@ struct restore {
     uint64_t revision; /* of every restored key; COMMIT takes it, so that no WATCH holds */
     uint64_t keys, expiring;
     struct hash128 check_id; /* the check goes on at this head, */
-    uint64_t check_rank;     /* and at this item */
+    uint64_t check_rank;     /* and at this item, or with the audit while this is 0 */
+    uint64_t audit_key;
+    struct collection_audit audit;
 };
 
 #define RESTORE_FIELDS(r)                                                                          \
     {                                                                                              \
         &(r)->run, &(r)->step, &(r)->committed, &(r)->revision, &(r)->keys, &(r)->expiring,        \
-            &(r)->check_id.high, &(r)->check_id.low, &(r)->check_rank                              \
+            &(r)->check_id.high, &(r)->check_id.low, &(r)->check_rank, &(r)->audit_key,            \
+            &(r)->audit.sum, &(r)->audit.rank, &(r)->audit.in_index, &(r)->audit.cursor.high,      \
+            &(r)->audit.cursor.low                                                                 \
     }
+#define FIRST_FIELDS_BYTES offsetof(struct restore, audit_key)
 
 static void load_restore(struct data_txn *txn, struct restore *r)
 {
     uint64_t *const fields[] = RESTORE_FIELDS(r);
-    const size_t count = sizeof fields / sizeof *fields;
     struct slice value;
 
     *r = (struct restore){0};
     if (!data_txn_get(txn, slice_of(restore_key, sizeof restore_key), &value))
         return;
-    if (value.len != 8 * count)
+    if (value.len != FIRST_FIELDS_BYTES && value.len != sizeof *r)
         data_txn_fail(txn, -ERR_CORRUPT);
-    for (size_t i = 0; i < count && txn->error == 0; i++)
+    for (size_t i = 0; i < value.len / 8 && txn->error == 0; i++)
         *fields[i] = load_le64(value.data + 8 * i);
 }
 
 static void save_restore(struct data_txn *txn, struct restore *r)
 {
     uint64_t *const fields[] = RESTORE_FIELDS(r);
-    uint8_t bytes[8 * (sizeof fields / sizeof *fields)] = {0};
-    struct slice value = slice_of(bytes, sizeof bytes);
+    uint8_t bytes[sizeof *r];
+    struct slice value = slice_of(bytes, r->audit_key != 0 ? sizeof bytes : FIRST_FIELDS_BYTES);
 
+    _Static_assert(sizeof fields / sizeof *fields == sizeof *r / 8, "every field is listed");
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
         store_le64(bytes + 8 * i, *fields[i]);
     data_txn_put(txn, slice_of(restore_key, sizeof restore_key), &value, 1);
@@ -149,7 +157,7 @@ size_t data_restore_convert_element(struct slice row_key, struct slice parts[2],
     return 2;
 }
 
-/* LOAD and EXTEND. */
+/* BATCH, LOAD and EXTEND. */
 
 static bool note_generation(struct data_txn *txn, uint64_t generation)
 {
@@ -166,31 +174,55 @@ static bool owns(const struct data_txn *txn, struct slice name)
            (leader != NULL ? leader->shard : 0);
 }
 
-static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id, struct slice value)
+static bool is_head(struct slice from, struct hash128 *id)
 {
-    uint8_t fields[DATA_HEAD_MAX];
-    struct data_row_key key;
+    if (from.len != 1 + sizeof *id || from.data[0] != DATA_TABLE_HEAD)
+        return false;
+    *id = (struct hash128){load_be64(from.data + 1), load_be64(from.data + 9)};
+    return true;
+}
+
+struct revised_head {
     struct data_head head;
     struct slice parts[3];
+    uint8_t fields[DATA_HEAD_MAX];
+};
 
-    if (data_row_decode_head(value, &head, &parts[1], &parts[2]) != 0 || head.lease != 0 ||
-        head.extents != 0 || !note_generation(txn, head.generation))
+/* Verify a head of the backup, and give it the revision of the restore. */
+static bool revise_head(struct data_txn *txn, const struct restore *r, struct hash128 id,
+                        struct slice value, struct revised_head *out)
+{
+    struct data_head *head = &out->head;
+    struct slice *name = &out->parts[1];
+
+    if (data_row_decode_head(value, head, name, &out->parts[2]) != 0 || head->lease != 0 ||
+        head->extents != 0 || !note_generation(txn, head->generation))
         return false;
-    struct hash128 actual = hash128_seed(parts[1].data, parts[1].len, txn->state.seed);
+    struct hash128 actual = data_row_id(&txn->state, *name);
 
     if (actual.high != id.high || actual.low != id.low)
         return false;
-    if (!owns(txn, parts[1])) {
+    if (!owns(txn, *name)) {
         refuse(txn, "ERR the backup has a key of another shard");
         return false;
     }
-    head.revision = r->revision;
-    data_head_forget_bytes(&head);
-    parts[0] = slice_of(fields, data_row_encode_head(&head, parts[1].len, fields));
-    data_txn_put(txn, data_row_head(&key, data_staged_epoch(txn), id), parts, 3);
-    data_key_index_staged(txn, data_staged_epoch(txn), id, &head);
+    head->revision = r->revision;
+    data_head_forget_bytes(head);
+    out->parts[0] = slice_of(out->fields, data_row_encode_head(head, name->len, out->fields));
+    return true;
+}
+
+static bool put_head(struct data_txn *txn, struct restore *r, struct hash128 id, struct slice value)
+{
+    struct revised_head h;
+    struct data_row_key key;
+
+    if (!revise_head(txn, r, id, value, &h))
+        return false;
+    data_txn_put(txn, data_row_head(&key, data_staged_epoch(txn), id), h.parts, 3);
+    data_key_index_staged(txn, data_staged_epoch(txn), id, &h.head);
     r->keys++;
-    r->expiring += head.expiry_ms != 0;
+    r->expiring += h.head.expiry_ms != 0;
     return true;
 }
 
@@ -245,10 +277,11 @@ static bool load_record(struct data_txn *txn, struct restore *r, const struct da
     bool deletes = record->kind == DATA_EFFECT_DELETE;
     struct slice from = record->row.key;
     struct data_row_key key;
+    struct hash128 id;
 
-    if (from.len == 1 + sizeof(struct hash128) && from.data[0] == DATA_TABLE_HEAD) {
-        struct hash128 id = {load_be64(from.data + 1), load_be64(from.data + 9)};
-
+    if (record->kind != DATA_EFFECT_PUT && !deletes)
+        return false;
+    if (is_head(from, &id)) {
         data_key_unstage(txn, id, deletes, &r->keys, &r->expiring);
         return deletes || put_head(txn, r, id, record->row.value);
     }
@@ -272,6 +305,69 @@ static void load(struct data_txn *txn, struct restore *r, struct slice records)
     while (records.len > 0 && txn->error == 0)
         if (data_effects_next(&records, &record) != 0 || !load_record(txn, r, &record))
             refuse_rows(txn);
+}
+
+/* The batch that the leader logs in place of the tool's. */
+struct staged_batch {
+    struct row_batch_writer writer;
+    struct buf bytes, plain, head, edited;
+};
+
+/* A value that does not decompress would count as damage on every replica, so each is tried here. */
+static int stage_row(struct data_txn *txn, const struct restore *r, struct slice from,
+                     struct stored_value value, struct staged_batch *b)
+{
+    struct data_row_key key;
+    struct revised_head h;
+    struct slice plain;
+    struct hash128 id;
+    int rc = stored_value_expand(&value, &b->plain, &plain);
+
+    if (rc == 0 && is_head(from, &id) && revise_head(txn, r, id, plain, &h)) {
+        buf_clear(&b->head);
+        for (size_t i = 0; rc == 0 && i < 3; i++)
+            rc = buf_append(&b->head, h.parts[i].data, h.parts[i].len);
+        data_row_head(&key, data_staged_epoch(txn), id);
+        value = stored_value_edit(&value, buf_slice(&b->head), h.parts[0].len,
+                                  data_row_summary_len(data_row_slice(&key), buf_slice(&b->head)),
+                                  &b->edited);
+    } else if (rc != 0 || !data_restore_suits_batch(from) || value.summary.len > 0 ||
+               !staged_key(txn, from, &key)) {
+        return rc != 0 ? rc : -ERR_FORMAT;
+    }
+    row_batch_add(&b->writer, data_row_slice(&key), &value);
+    return rc;
+}
+
+static void load_batch(struct data_txn *txn, struct restore *r, struct slice bytes)
+{
+    struct staged_batch b = {0};
+    struct stored_value value;
+    struct row_batch rows;
+    int rc = row_batch_open(&rows, bytes);
+
+    if (rc == 0 &&
+        (rows.rows > DATA_RESTORE_BATCH_ROWS || rows.plain_bytes > DATA_RESTORE_BATCH_PLAIN))
+        refuse(txn, "ERR the batch has too many rows or bytes");
+    row_batch_begin(&b.writer, &b.bytes);
+    for (struct slice from; rc == 0 && txn->error == 0 && row_batch_next(&rows, &from, &value);)
+        rc = stage_row(txn, r, from, value, &b);
+    rc = rc != 0 ? rc : row_batch_end(&b.writer);
+    rc = rc != 0 ? rc : row_batch_open(&rows, buf_slice(&b.bytes));
+    if (rc == 0) {
+        data_stage_index_batch(txn, rows, &r->keys, &r->expiring);
+        data_txn_put_batch(txn, buf_slice(&b.bytes));
+    } else if (rc == -ERR_NOMEM) {
+        data_txn_fail(txn, rc);
+    } else {
+        refuse_rows(txn);
+    }
+    if (r->audit_key == 0)
+        r->audit_key = txn->keyspace->random_bits(txn->keyspace->context) | 1;
+    buf_free(&b.bytes);
+    buf_free(&b.plain);
+    buf_free(&b.head);
+    buf_free(&b.edited);
 }
 
 static void extend(struct data_txn *txn, struct slice from, struct slice bytes)
@@ -332,11 +428,21 @@ static bool check_string(struct data_txn *txn, const struct data_key *key, uint6
     return *rank * DATA_CHUNK < key->head.size;
 }
 
-static bool check_collection(struct collection *c, struct slice name, uint64_t *rank)
+/* The audit does not cover the order of fields with expiries. If it proves nothing, the lookups decide. */
+static bool check_collection(struct collection *c, struct slice name, struct restore *r)
 {
+    uint64_t *rank = &r->check_rank;
     struct data_loop items = {
         .at = *rank, .end = c->key.head.size, .dry_run = probe_item, .context = &name};
 
+    if (*rank == 0 && r->audit_key != 0 && c->key.head.generation != 0 &&
+        !collection_has_expiries(c)) {
+        enum collection_verdict verdict =
+            collection_audit_step(c, r->audit_key, CHECK_BYTES, &r->audit);
+
+        if (verdict != COLLECTION_UNPROVEN)
+            return verdict == COLLECTION_UNFINISHED;
+    }
     data_loop_begin(c->txn, &items);
     do
         check_item(c, items.at);
@@ -367,8 +473,9 @@ static bool check_stream(struct data_txn *txn, struct slice name, uint64_t *rank
     return more;
 }
 
-static bool check_value(struct data_txn *txn, struct slice row_name, uint64_t *rank)
+static bool check_value(struct data_txn *txn, struct slice row_name, struct restore *r)
 {
+    uint64_t *rank = &r->check_rank;
     struct buf copy = {0};
     struct data_row_key key;
     struct collection c;
@@ -390,7 +497,7 @@ static bool check_value(struct data_txn *txn, struct slice row_name, uint64_t *r
         more = txn->error == 0 && check_string(txn, &c.key, rank);
         break;
     case DATA_COLLECTIONS:
-        more = txn->error == 0 && *rank < c.key.head.size && check_collection(&c, name, rank);
+        more = txn->error == 0 && *rank < c.key.head.size && check_collection(&c, name, r);
         break;
     case DATA_STREAM:
         more = txn->error == 0 && check_stream(txn, name, rank);
@@ -407,10 +514,27 @@ static bool probe_value(struct data_txn *dry, const void *context, struct data_r
     struct slice name, inline_value;
     struct data_head head;
 
-    (void)context;
     if (data_row_decode_head(row.value, &head, &name, &inline_value) == 0 && head.generation != 0)
-        check_value(dry, name, &(uint64_t){0});
+        check_value(dry, name, &(struct restore){.audit_key = *(const uint64_t *)context});
     return true;
+}
+
+/* A string's bytes need no check, so they are not decompressed. Without `from` it goes to the next head. */
+static bool find_head(struct data_txn *txn, struct slice prefix, const struct data_row_key *from,
+                      struct data_row *row)
+{
+    data_txn_omit_values(txn, true);
+    bool found = from != NULL ? data_txn_seek(txn, prefix, data_row_slice(from), row)
+                              : data_txn_next(txn, prefix, row);
+
+    data_txn_omit_values(txn, false);
+    return found;
+}
+
+static void restart_value(struct restore *r)
+{
+    r->check_rank = 0;
+    r->audit = (struct collection_audit){0};
 }
 
 /* Returns true when all heads are checked. */
@@ -419,10 +543,9 @@ static bool check_heads(struct data_txn *txn, struct restore *r)
     struct data_row_key table, from;
     struct slice prefix = data_row_table(&table, txn->state.epoch, DATA_TABLE_HEAD);
     struct data_row row;
-    bool found =
-        data_txn_seek(txn, prefix, data_row_head(&from, txn->state.epoch, r->check_id), &row);
 
-    for (bool first = true; found; first = false) {
+    data_row_head(&from, txn->state.epoch, r->check_id);
+    for (bool first = true, found = find_head(txn, prefix, &from, &row); found; first = false) {
         struct data_head head;
         struct slice name;
         uint64_t id[2];
@@ -435,22 +558,25 @@ static bool check_heads(struct data_txn *txn, struct restore *r)
             !data_key_decode(txn, r->check_id, row.value, &head, &name))
             return false;
         if (head.type == DATA_STRING && head.generation == 0) {
-            found = data_txn_next(txn, prefix, &row);
+            found = find_head(txn, prefix, NULL, &row);
             continue;
         }
-        struct data_row_loop later = {
-            .from = &from, .prefix_len = prefix.len, .left = CHECK_ROWS, .dry_run = probe_value};
+        struct data_row_loop later = {.from = &from,
+                                      .prefix_len = prefix.len,
+                                      .left = CHECK_ROWS,
+                                      .dry_run = probe_value,
+                                      .context = &r->audit_key};
 
         data_row_head(&from, txn->state.epoch, r->check_id);
         data_row_add_number(&from, 0, 1);
         data_row_loop_begin(txn, &later);
-        bool more = check_value(txn, name, &r->check_rank);
+        bool more = check_value(txn, name, r);
 
         data_lookahead_end(txn, &later.lookahead);
         if (more)
             return false;
-        r->check_rank = 0;
-        found = data_txn_seek(txn, prefix, data_row_slice(&from), &row);
+        restart_value(r);
+        found = find_head(txn, prefix, &from, &row);
     }
     return txn->error == 0;
 }
@@ -531,14 +657,35 @@ static bool matches(uint32_t argc, const struct slice *argv, const char *name, u
     return valid;
 }
 
+static bool is_current(const struct data_txn *txn, int64_t token)
+{
+    return txn->state.loading && (uint64_t)token == data_staged_epoch(txn);
+}
+
 static bool take_step(struct data_txn *txn, struct restore *r, const int64_t n[4])
 {
-    if (!txn->state.loading || (uint64_t)n[0] != data_staged_epoch(txn))
+    if (!is_current(txn, n[0]))
         refuse(txn,
                "ERR this restore was cancelled by FLUSHDB, FLUSHALL, --abort or another restore");
     else if ((uint64_t)n[1] != r->step++)
         refuse(txn, "TRYAGAIN an earlier step of this restore has failed: begin again");
     return txn->error == 0;
+}
+
+/* BATCH, LOAD or EXTEND. */
+static void add_rows(struct data_txn *txn, struct restore *r, const int64_t n[4], uint32_t argc,
+                     const struct slice *argv)
+{
+    if ((is_current(txn, n[0]) && (uint64_t)n[1] < r->step) || !take_step(txn, r, n))
+        return;
+    data_txn_count_stored(txn, DATA_NEW_BYTES);
+    if (argc == 5)
+        extend(txn, argv[3], argv[4]);
+    else
+        (data_call_is(argv[0], "batch") ? load_batch : load)(txn, r, argv[3]);
+    r->check_id = (struct hash128){0};
+    restart_value(r);
+    save_restore(txn, r);
 }
 
 void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slice *argv,
@@ -560,15 +707,9 @@ void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slic
         if (take_step(txn, &r, n))
             commit(txn, &r, (uint64_t)n[2], reply);
         save_restore(txn, &r);
-    } else if (matches(argc, argv, "load", 2, 1, n) || matches(argc, argv, "extend", 2, 2, n)) {
-        data_txn_count_stored(txn, DATA_NEW_BYTES);
-        if (take_step(txn, &r, n) && argc == 4)
-            load(txn, &r, argv[3]);
-        else if (argc == 5)
-            extend(txn, argv[3], argv[4]);
-        r.check_id = (struct hash128){0};
-        r.check_rank = 0;
-        save_restore(txn, &r);
+    } else if (matches(argc, argv, "batch", 2, 1, n) || matches(argc, argv, "load", 2, 1, n) ||
+               matches(argc, argv, "extend", 2, 2, n)) {
+        add_rows(txn, &r, n, argc, argv);
         resp_ok(reply);
     } else {
         refuse(txn, DATA_SYNTAX_ERROR);

@@ -6,6 +6,7 @@
  *
  *   STATUS                           replies [keys, revision, run, DATA_RESTORE_*, shards]
  *   BEGIN run seed revision replace  replies a token; fails if there are keys and `replace` is 0
+ *   BATCH token step batch           a row batch (base/row_batch.h) of heads and elements, which the leader logs as one effect
  *   LOAD token step records          effects (data_effects.h) on the keys below
  *   EXTEND token step key bytes      appends to a row that does not fit into one command
  *   CHECK token step                 the check alone: replies -1 if it must be sent again, and at last the keys
@@ -15,7 +16,8 @@
  * before all have passed.
  *
  * `run` names one restore. It is negative if that restore is selective: it loads only some databases, while the others serve.
- * Steps count from 0, and one out of order fails. So a lost or late command cannot leave a gap.
+ * Steps count from 0, and one out of order fails. So a lost or late command cannot leave a gap. A repeated BATCH, LOAD or EXTEND
+ * succeeds and does nothing.
  *
  * A key in a backup is the row key of data_row.h from the table byte on, or DATA_RESTORE_SCRIPT and a script's
  * name. Expiry rows and counts are derived from the heads.
@@ -34,6 +36,17 @@
 #define DATA_RESTORE_SPACE  6 /* the key of the restore row */
 #define DATA_RESTORE_SCRIPT 5
 #define DATA_RESTORE_CONFIG slice_of("\3\0\0\0\0\0\0\0\0", 9)
+
+/* A step does not yield, so a batch has at most so many rows, and so many bytes before compression. */
+#define DATA_RESTORE_BATCH_ROWS  16384u
+#define DATA_RESTORE_BATCH_PLAIN ((size_t)8 << 20)
+
+/* May a batch hold the row with this key? */
+static inline bool data_restore_suits_batch(struct slice key)
+{
+    return key.data[0] == DATA_TABLE_HEAD ||
+           (key.data[0] == DATA_TABLE_ELEMENT && !slice_equal(key, DATA_RESTORE_CONFIG));
+}
 
 enum data_restore_phase { DATA_RESTORE_NONE, DATA_RESTORE_LOADING, DATA_RESTORE_COMMITTED };
 

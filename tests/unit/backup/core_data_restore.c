@@ -1,7 +1,9 @@
 /* Loading the rows of a backup into a linearizable database (core/linearizable/value/data_restore.h). */
 #include "core/linearizable/value/data_restore.h"
 
+#include "base/compress.h"
 #include "base/number.h"
+#include "base/row_batch.h"
 #include "core/linearizable/data/data_shard.h"
 #include "tests/unit/kit/data_test_kit.h"
 
@@ -10,7 +12,8 @@
 #define KEYS 6
 
 static struct buf records;
-static int64_t seed, token, step;
+static int64_t seed, token, step, keys;
+static bool uses_batches;
 
 static const char *restore(const char *verb, size_t count, const int64_t *numbers,
                            const struct slice *bytes)
@@ -37,9 +40,59 @@ static void begin_restore(int64_t revision)
     assert_true(token > 0);
 }
 
+static bool send_step(const char *verb, struct slice bytes)
+{
+    return restore(verb, 2, (int64_t[]){token, step++}, &bytes)[0] == '+';
+}
+
+/* The result is valid until the next call. */
+static struct stored_value compressed(struct slice plain)
+{
+    static uint8_t bytes[2 * DATA_CHUNK];
+    const size_t prefix = STORED_PLAIN_PREFIX;
+    struct stored_value value = stored_value_plain(plain);
+    size_t len = plain.len < 2 * prefix
+                     ? 0
+                     : compress_encode(slice_of(plain.data + prefix, plain.len - prefix),
+                                       bytes + prefix, plain.len - prefix - 1);
+
+    if (len > 0)
+        value.bytes = slice_of(memcpy(bytes, plain.data, prefix), prefix + len);
+    return value;
+}
+
+static bool send_batch(struct row_batch_writer *w)
+{
+    assert_int_equal(row_batch_end(w), 0);
+    bool ok = send_step("batch", buf_slice(w->out));
+
+    buf_clear(w->out);
+    row_batch_begin(w, w->out);
+    return ok;
+}
+
+/* Records that a batch cannot hold go as they are. */
 static bool load(struct slice bytes)
 {
-    return restore("load", 2, (int64_t[]){token, step++}, &bytes)[0] == '+';
+    struct slice rest = bytes, last = slice_str("");
+    struct data_effect record;
+    struct row_batch_writer w;
+    struct buf batch = {0};
+
+    if (!uses_batches)
+        return send_step("load", bytes);
+    row_batch_begin(&w, &batch);
+    while (data_effects_next(&rest, &record) == 0 && record.kind == DATA_EFFECT_PUT &&
+           data_restore_suits_batch(record.row.key) && slice_compare(last, record.row.key) < 0) {
+        struct stored_value value = compressed(record.row.value);
+
+        row_batch_add(&w, last = record.row.key, &value);
+        bytes = rest;
+    }
+    bool ok = send_batch(&w) && (bytes.len == 0 || send_step("load", bytes));
+
+    buf_free(&batch);
+    return ok;
 }
 
 static bool commit(void)
@@ -47,7 +100,7 @@ static bool commit(void)
     const char *text;
 
     do
-        text = restore("commit", 3, (int64_t[]){token, step++, KEYS}, NULL);
+        text = restore("commit", 3, (int64_t[]){token, step++, keys}, NULL);
     while (strcmp(text, ":0\r\n") == 0);
     return text[0] == ':';
 }
@@ -63,21 +116,10 @@ static void reclaim_all(void)
         continue;
 }
 
-/* Fill the database with every type, and copy its rows to `records`. */
-static int set_up_backup(void **state)
+static void take_backup(void)
 {
-    set_up(state);
-    for (int i = 1; i <= 70; i++) {
-        run("RPUSH list %d", i);
-        run("ZADD zset %d m%d", i, i);
-        run("XADD stream %d-1 f v", i);
-    }
-    run("XGROUP CREATE stream group 0");
-    run("XREADGROUP GROUP group ann COUNT 3 STREAMS stream >");
-    run("HSET hash f v g w");
-    run("SET timed v PXAT %u", START_MS + 10);
-    run("SETRANGE long 9000 x");
     seed = (int64_t)db.txn.state.seed;
+    keys = (int64_t)db.txn.state.keys;
     buf_clear(&records);
     for (size_t i = 0; i < db.leader.count; i++) {
         const struct data_row *row = &db.leader.rows[i];
@@ -92,6 +134,24 @@ static int set_up_backup(void **state)
         assert_int_equal(data_effects_add(&records, DATA_EFFECT_PUT, key, &row->value, 1, &added),
                          0);
     }
+}
+
+/* Fill the database with every type, and copy its rows to `records`. */
+static int set_up_backup(void **state)
+{
+    set_up(state);
+    for (int i = 1; i <= 70; i++) {
+        run("RPUSH list %d", i);
+        run("ZADD zset %d m%d", i, i);
+        run("XADD stream %d-1 f v", i);
+    }
+    run("XGROUP CREATE stream group 0");
+    run("XREADGROUP GROUP group ann COUNT 3 STREAMS stream >");
+    run("HSET hash f v g w");
+    run("SET timed v PXAT %u", START_MS + 10);
+    run("SETRANGE timed 900 x");
+    run("SETRANGE long 9000 x");
+    take_backup();
     return 0;
 }
 
@@ -112,6 +172,7 @@ static void commands_wait_for_the_commit_and_then_see_everything(void **state)
     assert_true(commit());
     expect("DBSIZE", ":6");
     expect("ZRANK zset m70", ":69");
+    expect("BITCOUNT timed", ":9");
     expect("XACK stream group 2-1", ":1");
     db.leader.now_ms += 11;
     assert_int_equal(expire_step(10), 0);
@@ -308,6 +369,111 @@ static void a_delete_from_another_shard_of_the_backup_leaves_the_key(void **stat
     assert_false(delete_list_from(LIMIT_SHARD_BITS + 1, 0));
 }
 
+static void a_repeated_step_changes_nothing(void **state)
+{
+    (void)state;
+    begin_restore(0);
+    assert_true(load(all_records()) && delete_list_from(0, 0));
+    int64_t next = step;
+
+    step = 0;
+    assert_true(load(all_records()));
+    step = next;
+    assert_int_equal(strtol(check() + 1, NULL, 10), KEYS - 1);
+}
+
+static void a_watch_from_before_the_restore_fails_in_the_same_era_too(void **state)
+{
+    (void)state;
+    begin_restore(500);
+    assert_true(load(all_records()) && commit());
+    begin();
+    struct data_watch watch = data_watch_start(&db.txn, slice_str("timed"));
+
+    finish();
+    begin_restore(500);
+    assert_true(load(all_records()) && commit());
+    begin();
+    assert_false(data_watch_holds(&db.txn, slice_str("timed"), watch));
+    finish();
+}
+
+static bool send_one(struct slice key, struct stored_value value)
+{
+    struct row_batch_writer w;
+    struct buf batch = {0};
+
+    row_batch_begin(&w, &batch);
+    row_batch_add(&w, key, &value);
+    begin_restore(0);
+    size_t rows = db.leader.count;
+    bool ok = send_batch(&w);
+
+    assert_true(ok || db.leader.count == rows);
+    buf_free(&batch);
+    return ok;
+}
+
+static void a_forged_batch_stores_no_row(void **state)
+{
+    static uint8_t zeros[DATA_RESTORE_BATCH_PLAIN];
+    const struct slice element = slice_of("\3\0\0\0\0\0\0\0\1\0\0\0\0", 13);
+    const struct stored_value good = compressed(slice_of(zeros, DATA_CHUNK));
+    struct stored_value longer = good, cut = good, summarised = good;
+
+    (void)state;
+    longer.plain_len++;
+    cut.bytes.len--;
+    summarised.summary = slice_of(zeros, 5);
+    assert_true(send_one(element, good));
+    assert_false(send_one(element, longer) || send_one(element, cut) ||
+                 send_one(element, summarised));
+    assert_false(send_one(element, stored_value_plain(slice_of(zeros, sizeof zeros))));
+    assert_false(send_one(slice_of("\3\0\0\0\0\0\0\0\1\0\0\0\0\0", 14), good));
+    assert_false(send_one(DATA_RESTORE_CONFIG, good));
+    for (unsigned table = 0; table <= UINT8_MAX; table++)
+        assert_int_equal(send_one(slice_of((uint8_t[17]){(uint8_t)table, [9] = 1}, 17), good),
+                         table == DATA_TABLE_ELEMENT);
+    assert_false(send_step("batch", all_records()) || send_step("batch", slice_str("")));
+}
+
+static int (*real_get)(void *context, struct slice key, struct slice *value);
+static size_t lookups;
+
+static int count_get(void *context, struct slice key, struct slice *value)
+{
+    lookups++;
+    return real_get(context, key, value);
+}
+
+static void the_check_of_large_collections_looks_up_no_member(void **state)
+{
+    enum { MEMBERS = 3000, BYTES = 800 }; /* so that each takes several steps */
+
+    (void)state;
+    for (int i = 0; i < MEMBERS; i++) {
+        char line[2 * BYTES];
+
+        snprintf(line, sizeof line, "HSET hash %d %0*d", i, BYTES, i);
+        begin();
+        execute(line);
+        finish();
+        run("SADD set %d", i);
+    }
+    take_backup();
+    begin_restore(0);
+    assert_true(load(all_records()));
+    real_get = db.leader.keyspace.get;
+    db.leader.keyspace.get = count_get;
+    int64_t first = step;
+
+    assert_true(commit());
+    db.leader.keyspace.get = real_get;
+    assert_true(step > first + 1);
+    assert_in_range(lookups, 1, MEMBERS / 4);
+    expect("SISMEMBER set 2999", ":1");
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up_backup, tear_down_backup)
 
 int main(void)
@@ -322,7 +488,16 @@ int main(void)
         TEST(a_shard_refuses_the_keys_of_others_and_stays_a_shard),
         TEST(a_delete_from_another_shard_of_the_backup_leaves_the_key),
         TEST(rows_with_a_changed_byte_never_crash_the_restore_or_a_command),
+        TEST(a_repeated_step_changes_nothing),
+        TEST(a_watch_from_before_the_restore_fails_in_the_same_era_too),
     };
+    const struct CMUnitTest of_batches[] = {
+        TEST(a_forged_batch_stores_no_row),
+        TEST(the_check_of_large_collections_looks_up_no_member),
+    };
+    int failed = cmocka_run_group_tests(tests, NULL, NULL);
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    uses_batches = true;
+    return failed + cmocka_run_group_tests(tests, NULL, NULL) +
+           cmocka_run_group_tests(of_batches, NULL, NULL);
 }

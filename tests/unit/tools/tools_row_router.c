@@ -120,6 +120,21 @@ static void equal_generations_of_merged_shards_become_different(void **state)
     assert_int_not_equal(generations[0], generations[1]);
 }
 
+static void new_generations_keep_the_order_of_the_old(void **state)
+{
+    uint64_t previous = 0;
+
+    (void)state;
+    router = (struct row_router){.target_bits = 1};
+    for (uint64_t i = 0; i < 10; i++)
+        learn(head("a", 1 + i * 7 % 10));
+    for (uint64_t old = 1; old <= 10; old++) {
+        route(row(DATA_TABLE_ELEMENT, old));
+        assert_true(routed_generation() > previous);
+        previous = routed_generation();
+    }
+}
+
 static void a_delete_reaches_every_shard_that_can_have_the_key(void **state)
 {
     struct data_effect deleted = head("a", 0);
@@ -167,6 +182,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(elements_follow_the_last_name_of_their_key),
         TEST(equal_generations_of_merged_shards_become_different),
+        TEST(new_generations_keep_the_order_of_the_old),
         TEST(a_delete_reaches_every_shard_that_can_have_the_key),
         TEST(with_equal_numbers_only_scripts_and_settings_leave_their_shard),
         TEST(a_malformed_record_is_an_error),

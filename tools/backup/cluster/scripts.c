@@ -202,14 +202,6 @@ bool scripts_load(struct job *job)
     return ok && scripts_commit(job);
 }
 
-bool scripts_queue_row(struct job *job, const struct data_effect *record)
-{
-    if (record->kind != DATA_EFFECT_PUT || record->row.value.len > CATALOG_TEXT_MAX)
-        return false;
-    queue_script(job, "ROW", record->row.value);
-    return true;
-}
-
 bool scripts_commit(struct job *job)
 {
     const struct reply *reply;

@@ -19,9 +19,6 @@ bool scripts_digest(struct job *job, uint64_t *digest);
  * All databases share the libraries, so a restore with --db leaves them alone. */
 bool scripts_load(struct job *job);
 
-/* Queue a command on job->node that makes the script in a database's row known in all databases. False if none is needed. */
-bool scripts_queue_row(struct job *job, const struct data_effect *record);
-
 /* Wait until the scripts so far are durable, and known on all reachable nodes. */
 bool scripts_commit(struct job *job);
 

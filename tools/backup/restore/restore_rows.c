@@ -7,35 +7,25 @@
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "base/number.h"
-#include "tools/backup/cluster/scripts.h"
+#include "core/catalog/catalog.h"
+#include "tools/backup/restore/row_sender.h"
 
 #include <stdio.h>
 
-#define LOAD_BYTES    ((size_t)64 << 10)
-#define PIECE_BYTES   ((size_t)4 << 20) /* a larger row is sent in pieces */
-#define WINDOW_LEAST  (8 * LOAD_BYTES)
-#define REQUESTS_MOST (JOB_WINDOW_MOST / LOAD_BYTES)
-#define CHECK_BYTES   ((size_t)512 << 10) /* a step of the check counts as so many */
-#define RESTARTS      10
-
-struct target {
-    bool open; /* this run has committed it */
-    int64_t token, step, keys;
-    struct buf records; /* not sent yet */
-};
+#define CHECK_BYTES  ((size_t)512 << 10) /* a step of the check counts as so many */
+#define CHECKS_LEAST 4                   /* in flight */
+#define RESTARTS     10
 
 struct loader {
     struct job *job;
     struct restore_source *source;
     int64_t run;
-    bool refused;   /* a command got an error reply, which is in job->error */
     bool has_begun; /* this process has closed the database before */
-    uint32_t shards, open_shards;
-    struct target targets[LIMIT_SHARDS];
-    uint64_t round_trip_us;
-    uint64_t requests, sent_bytes;
-    uint64_t sent_before[REQUESTS_MOST]; /* a ring: sent_bytes before each request */
+    uint32_t open_shards;
+    bool is_open[LIMIT_SHARDS]; /* this run has committed it */
+    int64_t keys[LIMIT_SHARDS];
+    struct row_sender sender;
+    struct buf plain;
 };
 
 static void begin_command(struct job *job, uint32_t database, uint32_t shard, const char *verb,
@@ -140,13 +130,13 @@ static bool begin_shard(struct loader *l, uint32_t shard)
     if (!job_read(job, &job->node, &reply))
         return false;
     if (reply->type != REPLY_ERROR)
-        job_note_round_trip(&l->round_trip_us, sent_us);
-    l->refused = reply->type == REPLY_ERROR;
-    l->targets[shard].token = reply->number;
+        job_note_round_trip(&l->sender.window.round_trip_us, sent_us);
+    l->sender.window.refused = reply->type == REPLY_ERROR;
+    l->sender.targets[shard].token = reply->number;
     return true;
 }
 
-/* Sets l->refused, with the reason in job->error, unless all shards have begun. */
+/* Sets l->sender.window.refused, with the reason in job->error, unless all shards have begun. */
 static bool begin_shards(struct loader *l, const struct restore_status *status)
 {
     /* FLUSHDB cancels the loading shards, and also empties the open ones. */
@@ -159,13 +149,13 @@ static bool begin_shards(struct loader *l, const struct restore_status *status)
         if (status->shard[i].phase != DATA_RESTORE_NONE ? status->shard[i].run != l->run
                                                         : status->keys > 0)
             return job_fail(l->job, "database %u: " JOB_CANCELLED, l->source->database);
-    l->shards = status->shards;
+    l->sender.shards = status->shards;
     l->open_shards = 0;
-    l->refused = false;
-    for (uint32_t i = 0; i < l->shards && !l->refused; i++) {
-        l->targets[i].open = resumes && is_in(&status->shard[i], l->run, DATA_RESTORE_COMMITTED);
-        l->open_shards += l->targets[i].open;
-        if (!l->targets[i].open && !begin_shard(l, i))
+    l->sender.window.refused = false;
+    for (uint32_t i = 0; i < l->sender.shards && !l->sender.window.refused; i++) {
+        l->is_open[i] = resumes && is_in(&status->shard[i], l->run, DATA_RESTORE_COMMITTED);
+        l->open_shards += l->is_open[i];
+        if (!l->is_open[i] && !begin_shard(l, i))
             return false;
     }
     return true;
@@ -178,15 +168,17 @@ static bool begin(struct loader *l)
     uint32_t database = l->source->database;
     struct restore_status status;
 
+    l->sender.window.job = job;
+    l->sender.window.database = database;
     for (;;) {
         uint64_t failing_since_us = job->failing_since_us;
 
         if (!restore_rows_status(job, database, &status) || !begin_shards(l, &status) ||
             !job_refresh_shards(job))
             return false;
-        if (l->shards != 1u << job->shard_bits[database])
+        if (l->sender.shards != 1u << job->shard_bits[database])
             continue;
-        if (!l->refused)
+        if (!l->sender.window.refused)
             return true;
         job->failing_since_us = failing_since_us;
         if (!retry(job, database))
@@ -199,95 +191,7 @@ bool restore_rows_begin(struct job *job, int64_t run, struct restore_source *sou
     return begin(&(struct loader){.job = job, .source = source, .run = run});
 }
 
-/* LOAD and EXTEND. */
-
-/* Read replies until at most `pending` are left. *number receives the last one's. The first error is kept, because
- * the later ones follow from it. */
-static bool await(struct loader *l, size_t pending, int64_t *number)
-{
-    struct pipeline *node = &l->job->node;
-    const struct reply *reply;
-
-    while (node->pending > pending) {
-        if (pipeline_read(node, &reply) != 0)
-            return job_lost_connection(l->job, node);
-        if (reply->type == REPLY_ERROR && !l->refused)
-            job_note_error(l->job, reply);
-        l->refused |= reply->type == REPLY_ERROR;
-        *number = reply->number;
-    }
-    return true;
-}
-
-/* Send the request that has just been queued, and wait until the window has room for another. */
-static bool send_request(struct loader *l, size_t bytes)
-{
-    struct pipeline *node = &l->job->node;
-    uint64_t window = max_u64(WINDOW_LEAST, job_window_bytes(l->job, l->round_trip_us));
-
-    l->sent_before[l->requests++ % REQUESTS_MOST] = l->sent_bytes;
-    l->sent_bytes += bytes;
-    pipeline_push(node);
-    while (node->pending >= REQUESTS_MOST ||
-           (node->pending > 0 &&
-            l->sent_bytes - l->sent_before[(l->requests - node->pending) % REQUESTS_MOST] > window))
-        if (!await(l, node->pending - 1, &(int64_t){0}))
-            return false;
-    return true;
-}
-
-static void begin_step(struct loader *l, uint32_t shard, const char *verb, size_t more)
-{
-    ASSERT(shard < l->shards && !l->targets[shard].open);
-    begin_command(l->job, l->source->database, shard, verb, 2 + more);
-    pipeline_number(&l->job->node, l->targets[shard].token);
-    pipeline_number(&l->job->node, l->targets[shard].step++);
-}
-
-/* LOAD records, or EXTEND the row with this key. */
-static bool send_bytes(struct loader *l, uint32_t shard, const struct slice *key,
-                       struct slice bytes)
-{
-    if (bytes.len == 0 || l->refused)
-        return true;
-    begin_step(l, shard, key != NULL ? "EXTEND" : "LOAD", key != NULL ? 2 : 1);
-    if (key != NULL)
-        pipeline_word(&l->job->node, *key);
-    pipeline_word(&l->job->node, bytes);
-    return send_request(l, bytes.len);
-}
-
-static bool send_records(struct loader *l, uint32_t shard)
-{
-    struct buf *records = &l->targets[shard].records;
-    bool ok = send_bytes(l, shard, NULL, buf_slice(records));
-
-    buf_clear(records);
-    buf_shrink(records, 2 * LOAD_BYTES);
-    return ok;
-}
-
-static struct slice piece_at(struct slice value, size_t at)
-{
-    return slice_of(value.data + at, value.len - at < PIECE_BYTES ? value.len - at : PIECE_BYTES);
-}
-
-static bool add_record(struct loader *l, uint32_t shard, const struct data_effect *record)
-{
-    const struct data_row *row = &record->row;
-    struct buf *records = &l->targets[shard].records;
-    struct slice first = row->value.len > PIECE_BYTES ? piece_at(row->value, 0) : row->value;
-    struct data_effect added;
-
-    if (data_effects_add(records, record->kind, row->key, &first, record->kind == DATA_EFFECT_PUT,
-                         &added) != 0)
-        return job_fail(l->job, "out of memory");
-    bool ok = buf_len(records) < LOAD_BYTES || send_records(l, shard);
-
-    for (size_t at = PIECE_BYTES; ok && at < row->value.len; at += PIECE_BYTES)
-        ok = send_bytes(l, shard, &row->key, piece_at(row->value, at));
-    return ok;
-}
+/* The rows. */
 
 static bool routed(struct loader *l, int rc)
 {
@@ -296,60 +200,85 @@ static bool routed(struct loader *l, int rc)
                     rc == -ERR_NOMEM ? "out of memory" : "the rows of the backup are malformed");
 }
 
-static bool learn_block(struct loader *l, uint32_t part, struct slice rest)
+/* The router and the shift need plain values. One that they leave unchanged stays as it is stored. */
+static int route_row(struct loader *l, uint32_t part, struct archive_row *row,
+                     struct row_route *route)
 {
-    struct data_effect record;
+    struct restore_source *source = l->source;
+    struct data_effect record = {row->kind, {row->key, slice_str("")}};
+    bool is_head = row->key.data[0] == DATA_TABLE_HEAD;
+    bool is_read = (source->shift.by_ms != 0 && (is_head || source->shift.hashes.count > 0)) ||
+                   (is_head && source->router.source_bits != source->router.target_bits);
+    int rc = is_read ? stored_value_expand(&row->value, &l->plain, &record.row.value) : 0;
+    struct slice before = record.row.value;
 
-    while (data_effects_next(&rest, &record) == 0)
-        if (!routed(l, row_router_learn(&l->source->router, part, &record)))
+    rc = rc != 0 || !is_read ? rc : ttl_shift_row(&source->shift, part, &record);
+    rc = rc != 0 ? rc : row_router_route(&source->router, part, &record, route);
+    row->key = record.row.key;
+    if (rc == 0 && !slice_equal(before, record.row.value))
+        row->value = stored_value_plain(record.row.value);
+    return rc;
+}
+
+/* The catalog gets a script too. */
+static bool send_script(struct loader *l, const struct archive_row *row)
+{
+    struct slice words[] = {slice_str("CW.RESTORE"), slice_str("SCRIPTS"), slice_str("ROW"), {0}};
+
+    return row->kind != DATA_EFFECT_PUT || row->value.plain_len > CATALOG_TEXT_MAX ||
+           (routed(l, stored_value_expand(&row->value, &l->plain, &words[3])) &&
+            request_window_send(&l->sender.window, LIMIT_SHARDS, 4, words));
+}
+
+static bool send_row(struct loader *l, const struct archive_file *file, struct archive_row *row)
+{
+    bool is_script = row->key.data[0] == DATA_RESTORE_SCRIPT;
+    struct row_route route;
+
+    if (is_script && l->job->flushed_scripts >> file->database & 1)
+        return true;
+    if ((is_script && !send_script(l, row)) || !routed(l, route_row(l, file->part, row, &route)))
+        return false;
+    for (uint32_t shard = route.first; shard < l->sender.shards; shard += route.step)
+        if (!l->is_open[shard] && !row_sender_add(&l->sender, shard, row))
             return false;
-    progress_show(&l->job->progress);
     return true;
 }
 
-static bool send_block(struct loader *l, uint32_t part, struct slice rest)
+static bool learn_row(struct loader *l, const struct archive_file *file, struct archive_row *row)
 {
-    struct data_effect record;
-    struct row_route route;
+    struct data_effect record = {row->kind, .row.key = row->key};
 
-    while (data_effects_next(&rest, &record) == 0) {
-        bool is_script = record.row.key.data[0] == DATA_RESTORE_SCRIPT;
-
-        if (is_script && l->job->flushed_scripts >> l->source->files[0].database & 1)
-            continue;
-        if (is_script && scripts_queue_row(l->job, &record) &&
-            !send_request(l, record.row.value.len))
-            return false;
-        if (!routed(l, ttl_shift_row(&l->source->shift, part, &record)) ||
-            !routed(l, row_router_route(&l->source->router, part, &record, &route)))
-            return false;
-        for (uint32_t shard = route.first; shard < l->shards; shard += route.step)
-            if (!l->targets[shard].open && !add_record(l, shard, &record))
-                return false;
-    }
-    return true;
+    return routed(l, stored_value_expand(&row->value, &l->plain, &record.row.value)) &&
+           routed(l, row_router_learn(&l->source->router, file->part, &record));
 }
 
 /* Send a file, or only show it to the router. */
 static bool read_file(struct loader *l, const struct archive_file *file, bool sends)
 {
     struct job *job = l->job;
-    uint64_t keys_before = job->progress.keys;
+    uint64_t keys_before = job->progress.keys, bytes_before = job->progress.bytes;
     struct archive_stream stream;
-    struct slice records;
-    bool ok = job_archive_ok(job, archive_read_begin(&stream, &job->archive, file));
+    struct archive_block block;
+    struct archive_row row;
+    bool ok = job_archive_ok(job, archive_read_begin(&stream, &job->archive, file)) &&
+              (!sends || row_sender_start_file(&l->sender, !file->is_change));
 
-    while (ok && !l->refused && (ok = job_archive_ok(job, archive_read(&stream, &records))) &&
-           records.len > 0) {
+    while (ok && !l->sender.window.refused &&
+           (ok = job_archive_ok(job, archive_read_stored(&stream, &block))) &&
+           block.plain_bytes > 0) {
         double share = (double)stream.file.bytes / (double)file->bytes;
+        uint64_t bytes = bytes_before + stream.file.bytes - job->progress.bytes;
 
-        ok = sends ? send_block(l, file->part, records) : learn_block(l, file->part, records);
+        while (ok && archive_take_row(&block, &row))
+            ok = (sends ? send_row : learn_row)(l, file, &row);
+        progress_show(&job->progress);
         if (!sends)
             continue;
         if (!file->is_change)
             job->progress.keys = keys_before + (uint64_t)(share * (double)file->keys);
-        job->progress.done = job->progress.bytes += records.len;
-        job_advance(job, records.len);
+        job->progress.done = job->progress.bytes += bytes;
+        job_advance(job, bytes);
     }
     archive_stream_close(&stream);
     return ok;
@@ -360,7 +289,7 @@ static bool read_files(struct loader *l, bool sends)
     const struct restore_source *source = l->source;
 
     job_expect_database(l->job, source->files[0].database);
-    for (uint32_t i = 0; !l->refused && i < source->count; i++)
+    for (uint32_t i = 0; !l->sender.window.refused && i < source->count; i++)
         if (!read_file(l, &source->files[i], sends))
             return false;
     return true;
@@ -384,43 +313,56 @@ static bool prepare_router(struct loader *l)
 /* The files' own order fetches each pack of an archive once. */
 static bool send_files(struct loader *l)
 {
-    int64_t ignored;
+    bool ok = l->source->count == 0 ||
+              (prepare_router(l) && read_files(l, true) && row_sender_finish(&l->sender));
 
-    if (l->source->count == 0)
-        return true;
-    bool ok = prepare_router(l) && read_files(l, true);
-
-    for (uint32_t i = 0; i < l->shards; i++) {
-        ok = ok && send_records(l, i);
-        buf_free(&l->targets[i].records);
-    }
-    return ok && await(l, 0, &ignored);
+    row_sender_free(&l->sender);
+    buf_free(&l->plain);
+    return ok;
 }
 
 /* CHECK and COMMIT. */
+
+/* Read replies until at most `pending` are left. *number receives the last one's. */
+static bool await(struct loader *l, size_t pending, int64_t *number)
+{
+    const struct reply *reply;
+
+    while (l->job->node.pending > pending) {
+        if (!job_receive(l->job, &l->job->node, &reply))
+            return false;
+        request_window_note(&l->sender.window, reply);
+        *number = reply->number;
+    }
+    return true;
+}
 
 /* Repeat CHECK or COMMIT until it has a result. A surplus CHECK repeats the result, and a surplus COMMIT is
  * refused. */
 static bool repeat_step(struct loader *l, uint32_t shard, bool commits, int64_t *result)
 {
     struct pipeline *node = &l->job->node;
-    size_t most = 1 + job_window_bytes(l->job, l->round_trip_us) / CHECK_BYTES;
+    size_t most =
+        CHECKS_LEAST + job_window_bytes(l->job, l->sender.window.round_trip_us) / CHECK_BYTES;
     int64_t unfinished = commits ? 0 : -1;
 
     *result = unfinished;
-    for (size_t window = 1; !l->refused && *result == unfinished; window = most) {
+    for (size_t window = 1; !l->sender.window.refused && *result == unfinished; window = most) {
         while (node->pending < window) {
-            begin_step(l, shard, commits ? "COMMIT" : "CHECK", commits);
+            begin_command(l->job, l->source->database, shard, commits ? "COMMIT" : "CHECK",
+                          2 + commits);
+            pipeline_number(node, l->sender.targets[shard].token);
+            pipeline_number(node, l->sender.targets[shard].step++);
             if (commits)
-                pipeline_number(node, l->targets[shard].keys);
+                pipeline_number(node, l->keys[shard]);
         }
         if (!await(l, node->pending - 1, result))
             return false;
         progress_show(&l->job->progress);
     }
-    bool has_committed = commits && !l->refused, ok = await(l, 0, &(int64_t){0});
+    bool has_committed = commits && !l->sender.window.refused, ok = await(l, 0, &(int64_t){0});
 
-    l->refused &= !has_committed;
+    l->sender.window.refused &= !has_committed;
     return ok;
 }
 
@@ -429,16 +371,14 @@ static bool check(struct loader *l)
 {
     int64_t missing = (int64_t)l->source->totals.keys;
 
-    l->targets[0].keys = missing;
-    for (uint32_t i = 0; l->shards > 1 && i < l->shards; i++) {
-        struct target *t = &l->targets[i];
-
-        if (!t->open && !repeat_step(l, i, false, &t->keys))
+    l->keys[0] = missing;
+    for (uint32_t i = 0; l->sender.shards > 1 && i < l->sender.shards; i++) {
+        if (!l->is_open[i] && !repeat_step(l, i, false, &l->keys[i]))
             return false;
-        missing -= t->keys;
+        missing -= l->keys[i];
     }
     /* If a shard is open, an earlier attempt has compared the sum. */
-    return l->shards == 1 || l->open_shards > 0 || l->refused ||
+    return l->sender.shards == 1 || l->open_shards > 0 || l->sender.window.refused ||
            routed(l, missing == 0 ? 0 : -ERR_FORMAT);
 }
 
@@ -446,12 +386,12 @@ static bool load(struct loader *l)
 {
     if (!begin(l))
         return false;
-    if (l->open_shards == l->shards)
+    if (l->open_shards == l->sender.shards)
         return true;
     if (!send_files(l) || !check(l))
         return false;
-    for (uint32_t i = 0; i < l->shards; i++)
-        if (!l->targets[i].open && !repeat_step(l, i, true, &(int64_t){0}))
+    for (uint32_t i = 0; i < l->sender.shards; i++)
+        if (!l->is_open[i] && !repeat_step(l, i, true, &(int64_t){0}))
             return false;
     return true;
 }
@@ -465,7 +405,7 @@ bool restore_rows_load(struct job *job, int64_t run, struct restore_source *sour
 
         if (!load(&l))
             return false;
-        if (!l.refused)
+        if (!l.sender.window.refused)
             return true;
         if (restarts == RESTARTS)
             return job_fail(job, "database %u: %s", source->database, job->error);

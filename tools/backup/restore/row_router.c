@@ -69,11 +69,37 @@ int row_router_learn(struct row_router *r, uint32_t source, const struct data_ef
     if (g == NULL) {
         if ((g = malloc(sizeof *g)) == NULL)
             return -ERR_NOMEM;
-        *g = (struct generation){
-            .old_number = number, .new_number = ++r->last_generation, .source = source};
+        *g = (struct generation){.old_number = number, .source = source};
         hashmap_add(&r->generations, &g->node, hash_of(source, number));
     }
     g->slot = position_slot_of_key(head.name);
+    return 0;
+}
+
+static int compare_generations(const void *left, const void *right)
+{
+    const struct generation *a = *(void *const *)left, *b = *(void *const *)right;
+
+    return a->source != b->source
+               ? (int)a->source - (int)b->source
+               : (a->old_number > b->old_number) - (a->old_number < b->old_number);
+}
+
+/* The new numbers keep the order, so the elements stay sorted. */
+static int number_generations(struct row_router *r)
+{
+    void **all = calloc(r->generations.count, sizeof *all);
+    size_t count = 0;
+
+    if (all == NULL)
+        return -ERR_NOMEM;
+    for (struct generation *g = hashmap_next(&r->generations, NULL); g != NULL;
+         g = hashmap_next(&r->generations, &g->node))
+        all[count++] = g;
+    qsort(all, count, sizeof *all, compare_generations);
+    for (r->numbered = 0; r->numbered < count; r->numbered++)
+        ((struct generation *)all[r->numbered])->new_number = r->numbered + 1;
+    free(all);
     return 0;
 }
 
@@ -148,6 +174,8 @@ int row_router_route(struct row_router *r, uint32_t source, struct data_effect *
         *route = to_one(source);
         return 0;
     }
+    if (r->numbered < r->generations.count && number_generations(r) != 0)
+        return -ERR_NOMEM;
     if (key.data[0] == DATA_TABLE_HEAD)
         return route_head(r, source, record, route);
     if (key.data[0] == DATA_TABLE_ELEMENT || key.data[0] == DATA_TABLE_GARBAGE)

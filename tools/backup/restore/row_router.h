@@ -16,7 +16,7 @@ struct row_router {
     uint32_t source_bits, target_bits;
 
     /* Private. */
-    uint64_t last_generation;
+    size_t numbered; /* of the generations */
     struct hashmap generations;
     struct data_row_key key;
     struct buf value;
