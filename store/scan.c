@@ -175,6 +175,7 @@ struct merge {
     struct vnode *v;
     const uint8_t *target; /* whose hints are scanned; NULL: objects are */
     void (*each_object)(void *arg, const struct position *pos, struct slice object);
+    void (*each_stored)(void *arg, const struct position *pos, const struct stored_value *value);
     void (*each_hint)(void *arg, const struct position *pos, uint64_t time_ms);
     void *arg;
     struct picks picks;
@@ -184,6 +185,8 @@ struct merge {
     struct position row_pos;
     bool row_is_deleted;
     struct mixed_cursor rows;
+    struct stored_value stored; /* of that row, with each_stored */
+    struct buf expanded;
     bool damaged;
     bool keys_only; /* see store_scan_keys() */
     bool row_is_summary, summary_is_damaged;
@@ -196,10 +199,13 @@ static void take_row(struct merge *m, int rc)
     size_t prefix = m->target != NULL ? 16 : 0;
     struct slice key = m->rows.key;
 
+    m->stored = (struct stored_value){0};
+    if (rc == 0 && m->rows.copies && (rc = mixed_table_stored(&m->rows, &m->stored)) == 0)
+        m->rows.value = m->stored.bytes;
     m->row = rc >= 0 && key.len == prefix + POSITION_BYTES &&
              (m->target == NULL || memcmp(key.data, m->target, prefix) == 0);
     m->row_is_deleted = rc == RUNS_DELETED;
-    if (rc < 0 && rc != -ERR_NOTFOUND)
+    if (rc < 0 && rc != -ERR_NOTFOUND && m->err == 0)
         m->err = rc;
     if (m->row)
         memcpy(m->row_pos.b, key.data + prefix, POSITION_BYTES);
@@ -314,6 +320,31 @@ static void prefetch_pick(const struct picks *p, uint32_t index)
     prefetch_bytes(e->data, min_u64(e->len, PREFETCH_BYTES));
 }
 
+static void emit_object(struct merge *m, const struct position *pos, struct slice object)
+{
+    struct stored_value value = stored_value_plain(object);
+
+    if (m->each_stored != NULL)
+        m->each_stored(m->arg, pos, &value);
+    else
+        m->each_object(m->arg, pos, object);
+    m->emitted++;
+}
+
+/* Pass a compressed row on whole, unless a buffered write may hide one of its objects. It leaves in m->rows what remains to emit. */
+static void emit_compressed(struct merge *m, const struct position *pos)
+{
+    if (m->at < m->picks.count && position_compare(&m->picks.items[m->at].entry->pos, pos) == 0) {
+        m->err = stored_value_expand(&m->stored, &m->expanded, &m->rows.value);
+    } else {
+        m->each_stored(m->arg, pos, &m->stored);
+        m->emitted++;
+        m->rows.value = slice_str("");
+    }
+    if (m->err != 0)
+        m->rows.value = slice_str("");
+}
+
 static void emit_position(struct merge *m, const struct position *pos)
 {
     if (m->row && position_compare(&m->row_pos, pos) == 0) {
@@ -321,11 +352,11 @@ static void emit_position(struct merge *m, const struct position *pos)
         size_t at = 0;
         int rc;
 
+        if (stored_value_is_compressed(&m->stored))
+            emit_compressed(m, pos);
         while ((rc = next_object(m, &at, r)) == 1)
-            if (!is_buffered(m, pos, r->object.key)) {
-                m->each_object(m->arg, pos, r->object.encoded);
-                m->emitted++;
-            }
+            if (!is_buffered(m, pos, r->object.key))
+                emit_object(m, pos, r->object.encoded);
         m->damaged |= rc == -ERR_CORRUPT; /* reported at the end: the walk still reads */
         if (m->row_is_deleted)
             m->emitted += DELETED_MAX; /* they count against the bound of the call */
@@ -342,8 +373,7 @@ static void emit_position(struct merge *m, const struct position *pos)
         prefetch_pick(&m->picks, m->at + PICKS_AHEAD);
         if (bucket_is_void(slice_of(e->data, e->len), pick_key(&m->picks.items[m->at])))
             continue;
-        m->each_object(m->arg, pos, slice_of(e->data, e->len));
-        m->emitted++;
+        emit_object(m, pos, slice_of(e->data, e->len));
     }
 }
 
@@ -423,6 +453,7 @@ static int scan(struct merge *m, uint32_t partition, struct position *cursor, ui
         }
     }
     free(m->picks.items);
+    buf_free(&m->expanded);
     if (m->damaged && hints)
         engine_mend_indexes(m->s, v);
     else if (m->damaged)
@@ -439,6 +470,16 @@ int store_scan(struct store *s, uint32_t partition, struct position *cursor, uin
                void (*each)(void *arg, const struct position *pos, struct slice object), void *arg)
 {
     return scan(&(struct merge){.s = s, .each_object = each, .arg = arg}, partition, cursor, max);
+}
+
+int store_scan_stored(struct store *s, uint32_t partition, struct position *cursor, uint32_t max,
+                      void (*each)(void *arg, const struct position *pos,
+                                   const struct stored_value *value),
+                      void *arg)
+{
+    struct merge m = {.s = s, .each_stored = each, .arg = arg, .rows.copies = true};
+
+    return scan(&m, partition, cursor, max);
 }
 
 int store_scan_keys(struct store *s, uint32_t partition, struct position *cursor, uint32_t max,

@@ -1,6 +1,7 @@
 /* CW.BACKUP and CW.RESTORE: the server's side of `clockwise backup` and `clockwise restore`. Runs in workers.
  * docs/internals/backup-format.md lists the subcommands and their replies. */
 #include "base/err.h"
+#include "core/available/object/backup_filter.h"
 #include "core/available/object/change_report.h"
 #include "core/available/object/object_backup.h"
 #include "core/available/pages/page.h"
@@ -146,9 +147,10 @@ static enum call_result reply_leader(struct call *call)
         resp_array(out, 0);
         return CALL_DONE;
     }
-    resp_array(out, 2);
+    resp_array(out, 3);
     resp_text(out, endpoint_host(m));
     resp_integer(out, endpoint_worker_port(m, worker));
+    resp_text(out, call->conn->peer);
     return CALL_DONE;
 }
 
@@ -158,7 +160,7 @@ static enum call_result reply_info(struct call *call)
     struct ring_groups groups = engine_groups(e);
     struct resp_out *out = call_out(call);
 
-    resp_array(out, 11);
+    resp_array(out, 12);
     resp_integer(out, BACKUP_INTERFACE);
     resp_text(out, e->view->cluster);
     resp_integer(out, e->index->partitions);
@@ -174,6 +176,7 @@ static enum call_result reply_info(struct call *call)
         resp_text(out, e->view->datacenters[dc].name);
     resp_integer(out, ring_protocol(e->view));
     resp_integer(out, (int64_t)groups.founding);
+    resp_text(out, e->view->members[e->view->self].name);
     return CALL_DONE;
 }
 
@@ -309,6 +312,8 @@ static bool argument_is_valid(enum backup_request request, struct slice argument
                argument.len / PAGE_ID_BYTES <= BACKUP_FETCH_MAX;
     case BACKUP_TREE:
         return argument.len == PAGE_ID_BYTES;
+    case BACKUP_BATCH:
+        return backup_filter_is_valid(argument);
     }
     return false;
 }
@@ -327,6 +332,8 @@ static enum call_result request_page(struct call *call, enum backup_request requ
         scan.pattern = call->argv[4];
     if (call->argv[3].len != POSITION_BYTES || !argument_is_valid(request, scan.pattern))
         return call_syntax_error(call);
+    if (request == BACKUP_BATCH && ring_protocol(e->view) < PROTOCOL_ROW_BATCHES)
+        return call_error(call, "ERR a batch needs all nodes to be upgraded");
     if (!dc_argument(call, words, &dc))
         return CALL_DONE;
     if (dc.count == 0)
@@ -357,7 +364,7 @@ enum call_result cmd_cw_backup(struct call *call)
         return cmd_cw_cluster(call);
     if (call->argc == 3 && call_is(call, 1, "scripts"))
         return scripts_backup(call);
-    for (enum backup_request request = BACKUP_PAGE; request <= BACKUP_TREE; request++)
+    for (enum backup_request request = BACKUP_PAGE; request <= BACKUP_BATCH; request++)
         if (call_is(call, 1, backup_request_name(request)))
             return request_page(call, request);
     if (call->argc == 4 && call_is(call, 1, "leader"))

@@ -22,13 +22,17 @@ enum backup_request {
 
     /* The argument is a root. All its pages come, each as an ID and a string, or none does. */
     BACKUP_TREE,
+
+    /* As BACKUP_PAGE, with a filter (backup_filter.h). A row batch follows the header. Its keys number the rows, and its values are
+     * objects as the vnode stores them. It needs PROTOCOL_ROW_BATCHES. */
+    BACKUP_BATCH,
 };
 
 /* Its subcommand of CW.BACKUP. */
 static inline const char *backup_request_name(enum backup_request request)
 {
     static const char *const names[] = {"PAGE",  "CHANGES", "RANGES", "PIN",
-                                        "FETCH", "UNPIN",   "TREE"};
+                                        "FETCH", "UNPIN",   "TREE",   "BATCH"};
 
     return names[request];
 }

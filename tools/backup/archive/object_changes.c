@@ -307,7 +307,8 @@ static bool end_partition(void *arg, struct key_scan *scan, uint32_t partition)
 
 static bool write_point(struct point *p, struct changes *changes)
 {
-    const struct key_scan_hooks hooks = {cursor_of, begin_partition, end_partition, !changes->full};
+    const struct key_scan_hooks hooks = {cursor_of, begin_partition, end_partition, !changes->full,
+                                         &p->files.stored};
     uint8_t version[KEY_INDEX_VERSION];
 
     p->full = changes->full;

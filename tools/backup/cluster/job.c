@@ -9,6 +9,7 @@
 #include "base/table.h"
 #include "base/text.h"
 #include "core/protocol.h"
+#include "ipc/sockaddr.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
@@ -176,7 +177,22 @@ static bool is_same_ring(const struct job *job, const struct reply *info)
             slice_equal(reply_at(reply_at(info, 8), 0)->text, slice_str(job->dc_names[0])));
 }
 
-/* Behind a tunnel or a NAT, the announced address may lead nowhere, or to another cluster. */
+/* `seen` is the tool's address as its node sees it. A proxy or a tunnel has a port of its own. */
+static bool is_connected_directly(const struct job *job, struct slice seen)
+{
+    struct sockaddr_storage address = {0};
+    char host[LIMIT_ADDR], end[8];
+    uint16_t port;
+
+    getsockname(job->node.client.wire.fd, (struct sockaddr *)&address,
+                &(socklen_t){sizeof address});
+    sockaddr_read(&address, host, &port);
+    size_t len = (size_t)snprintf(end, sizeof end, ":%u", port);
+
+    return seen.len > len && memcmp(seen.data + seen.len - len, end, len) == 0;
+}
+
+/* Behind a tunnel or a NAT, the announced address may lead nowhere, or to another server, which must not get the password. */
 bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct pipeline *p)
 {
     char host[LIMIT_HOST], port[NUMBER_INT64_SIZE], digits[2][NUMBER_INT64_SIZE];
@@ -190,7 +206,12 @@ bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct 
                      (struct slice[]){slice_str("CW.BACKUP"), slice_str("LEADER"),
                                       number_format_int64(database, digits[0]),
                                       number_format_int64(shard, digits[1])});
-    if (pipeline_read(&job->node, &reply) != 0 || reply_at(reply, 1)->type != REPLY_INTEGER)
+    /* A backup would repeat an unanswered command later. */
+    bool has_reply = job->node.keeps_commands ? job_receive(job, &job->node, &reply)
+                                              : pipeline_read(&job->node, &reply) == 0;
+
+    if (!has_reply || reply_at(reply, 1)->type != REPLY_INTEGER ||
+        !is_connected_directly(job, reply_at(reply, 2)->text))
         return false;
     snprintf(host, sizeof host, "%.*s", (int)reply[1].text.len, (const char *)reply[1].text.data);
     snprintf(port, sizeof port, "%" PRId64, reply_at(reply, 1)->number);
@@ -313,19 +334,25 @@ bool job_read_time(struct job *job, uint64_t *now_ms)
     return info->type != REPLY_ERROR;
 }
 
-void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
-                       size_t more)
+void job_begin_command_on(const struct job *job, struct pipeline *p, const char *name,
+                          uint32_t database, uint32_t shard, size_t more)
 {
     bool sharded = job->shard_bits[database] > 0;
 
-    pipeline_begin(&job->node, (sharded ? 5 : 3) + more);
-    pipeline_text(&job->node, name);
-    pipeline_text(&job->node, "DATABASE");
-    pipeline_number(&job->node, database);
+    pipeline_begin(p, (sharded ? 5 : 3) + more);
+    pipeline_text(p, name);
+    pipeline_text(p, "DATABASE");
+    pipeline_number(p, database);
     if (sharded) {
-        pipeline_text(&job->node, "SHARD");
-        pipeline_number(&job->node, shard);
+        pipeline_text(p, "SHARD");
+        pipeline_number(p, shard);
     }
+}
+
+void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
+                       size_t more)
+{
+    job_begin_command_on(job, &job->node, name, database, shard, more);
 }
 
 bool job_connect(struct job *job, const struct resp_client_conf *conf)
@@ -356,7 +383,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
     } while (info->type == REPLY_ERROR);
     job->node.client.timeout_ms = timeout_ms;
     int64_t partitions = reply_at(info, 2)->number, databases = reply_at(info, 3)->number;
-    struct slice cluster = reply_at(info, 1)->text;
+    struct slice cluster = reply_at(info, 1)->text, name = reply_at(info, 11)->text;
 
     if (reply_at(info, 0)->number != INTERFACE || partitions < ARCHIVE_PARTS ||
         partitions > LIMIT_SLOTS || databases < 1 || databases > LIMIT_DATABASES ||
@@ -364,6 +391,7 @@ bool job_connect(struct job *job, const struct resp_client_conf *conf)
         return job_unexpected_reply(job);
     snprintf(job->cluster, sizeof job->cluster, "%.*s", (int)cluster.len,
              (const char *)cluster.data);
+    snprintf(job->node_name, sizeof job->node_name, "%.*s", (int)name.len, (const char *)name.data);
     job->partitions = (uint32_t)partitions;
     job->databases = (uint32_t)databases;
     job->db0_linearizable = reply_at(info, 4)->number != 0;

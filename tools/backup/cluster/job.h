@@ -72,7 +72,7 @@ struct job {
     int status;              /* the exit status after a failure */
 
     /* The cluster. */
-    char cluster[LIMIT_NAME];
+    char cluster[LIMIT_NAME], node_name[LIMIT_NAME]; /* the second may be empty */
     uint64_t cluster_id; /* tells clusters of one name apart; 0: unknown */
     uint32_t partitions, databases;
     bool db0_linearizable;
@@ -108,7 +108,7 @@ struct job {
     }
 
 #define JOB_OPTIONS_HELP                                                                           \
-    "  --rate BYTES         bytes of backup files per second (default 1gb; 0: no limit)\n"         \
+    "  --rate BYTES         uncompressed bytes per second (default 1gb; 0: no limit)\n"         \
     "  --retry-for TIME     how long to wait for nodes (default 20s) and the store (2m to 15m)\n"  \
     "  --quiet              print only warnings and errors\n"
 
@@ -135,11 +135,15 @@ bool job_read_time(struct job *job, uint64_t *now_ms);
 void job_begin_command(struct job *job, const char *name, uint32_t database, uint32_t shard,
                        size_t more);
 
+/* The same on another connection. */
+void job_begin_command_on(const struct job *job, struct pipeline *p, const char *name,
+                          uint32_t database, uint32_t shard, size_t more);
+
 /* Open another connection. Close it in either case. */
 bool job_open(struct job *job, struct pipeline *p);
 
 /* Connect to the worker that probably leads a shard, which saves its data a hop. job->node must have no pending reply. It prints
- * nothing. False, with nothing to close, if that is job->node's own worker or cannot be reached. */
+ * nothing. False, with nothing to close, if that is job->node's own worker, cannot be reached, or would bypass a proxy. */
 bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct pipeline *p);
 
 /* Tie a connection to job->gate, so that the node closes it if the restore is aborted. */

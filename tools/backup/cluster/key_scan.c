@@ -6,9 +6,12 @@
 #include "base/hash.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "core/available/object/backup_filter.h"
 #include "core/available/object/hlc.h"
 #include "core/available/object/horizon.h"
 #include "core/available/object/object_backup.h"
+#include "core/protocol.h"
+#include "tools/backup/cluster/source_page.h"
 #include "tools/backup/cluster/watermark.h"
 
 #include <stdio.h>
@@ -22,9 +25,15 @@
 
 #define FEW_RANGES 64u
 
+/* So many parts are read at once, so that the nodes read while the tool merges. */
+#define PARTS_AT_ONCE 4u
+
 enum purpose { FOR_BACKUP, FOR_RESTORE, FOR_PROBE };
 
 enum role { ROLE_FALLBACK, ROLE_MOVING, ROLE_PRIMARY };
+
+/* The order in which the sources of a range are read. */
+enum phase { PHASE_FALLBACKS, PHASE_SUPPLIER, PHASE_OTHERS, PHASES };
 
 struct source {
     uint32_t dc;
@@ -33,7 +42,7 @@ struct source {
     enum role role;
     bool loaded, failed, requested;
     struct object_page page;
-    struct buf bytes;
+    struct source_page content;
     struct slice rest;
     struct slice object, key; /* the next object; empty if the page is used up */
     struct position position;
@@ -56,6 +65,8 @@ struct key_scan {
     struct position from; /* the objects before it are merged */
     bool has_sources;     /* those of `partition` */
     bool renews;          /* a fallback has just been read, so the others' pages are too old */
+    const struct source *supplier; /* in this fetch, or NULL */
+    struct buf filter;             /* for the requests of this phase */
 
     enum backup_request request;
     const struct position_range *ranges; /* those that end at or after `from` */
@@ -64,6 +75,7 @@ struct key_scan {
     const uint8_t *pin;
 
     struct object merged, other;
+    const struct stored_value *stored; /* `merged` as a source has compressed it, or NULL */
     struct buf result, spare, buried;
 };
 
@@ -73,7 +85,8 @@ struct parts {
     uint8_t write_quorums[LIMIT_DATACENTERS]; /* the smallest that a member has reported */
     struct key_scan_hooks hooks;
     void *hooks_arg;
-    bool has_reports; /* the members can send them */
+    size_t page_bytes; /* to request in a batch */
+    bool has_reports;  /* the members can send them */
 };
 
 static struct parts *new_parts(struct job *job, enum purpose purpose, uint32_t unread_dcs)
@@ -94,6 +107,7 @@ static struct parts *new_parts(struct job *job, enum purpose purpose, uint32_t u
         scan->partition = i * job->partitions / ARCHIVE_PARTS;
         scan->end_partition = (i + 1) * job->partitions / ARCHIVE_PARTS;
     }
+    parts->page_bytes = JOB_PAGE_BYTES;
     memset(parts->write_quorums, LIMIT_REPLICAS, sizeof parts->write_quorums);
     return parts;
 }
@@ -101,7 +115,8 @@ static struct parts *new_parts(struct job *job, enum purpose purpose, uint32_t u
 static void free_buffers(struct key_scan *scan)
 {
     for (size_t i = 0; i < LIMIT_MEMBERS; i++)
-        buf_free(&scan->sources[i].bytes);
+        source_page_free(&scan->sources[i].content);
+    buf_free(&scan->filter);
     buf_free(&scan->result);
     buf_free(&scan->spare);
     buf_free(&scan->buried);
@@ -144,7 +159,7 @@ static bool add_sources(struct key_scan *scan, uint32_t dc, uint32_t partition)
 
         *s = (struct source){.dc = dc,
                              .member = (uint16_t)((uint64_t)fields[0].number % LIMIT_MEMBERS),
-                             .bytes = s->bytes};
+                             .content = s->content};
         snprintf(s->name, sizeof s->name, "%.*s", (int)fields[1].text.len,
                  (const char *)fields[1].text.data);
         s->role = slice_equal(fields[2].text, slice_str("primary"))  ? ROLE_PRIMARY
@@ -186,6 +201,17 @@ static bool next_object(struct key_scan *scan, struct source *s)
     return true;
 }
 
+/* Others may hold a value whose tombstone the primaries have purged. */
+static bool is_current(const struct source *s)
+{
+    return s->role == ROLE_PRIMARY && s->page.standing != STANDING_AWAY;
+}
+
+static bool reads_batches(const struct key_scan *scan)
+{
+    return scan->request == BACKUP_PAGE && scan->job->protocol >= PROTOCOL_ROW_BATCHES;
+}
+
 static bool take_page(struct key_scan *scan, struct source *s, const struct reply *reply,
                       const struct position *from)
 {
@@ -205,10 +231,13 @@ static bool take_page(struct key_scan *scan, struct source *s, const struct repl
     dc->ring_changed |= s->page.epoch > dc->epoch;
     if (s->page.write_quorum < scan->parts->write_quorums[s->dc])
         scan->parts->write_quorums[s->dc] = s->page.write_quorum;
-    buf_clear(&s->bytes);
-    if (buf_append(&s->bytes, rest.data, rest.len) != 0)
-        return fail_object(scan, s, -ERR_NOMEM);
-    s->rest = slice_of(buf_head(&s->bytes), rest.len);
+    int rc = source_page_set(&s->content, rest, reads_batches(scan));
+
+    if (rc != 0)
+        return fail_object(scan, s, rc);
+    s->rest = buf_slice(&s->content.objects);
+    if (s == scan->supplier && s->page.more)
+        scan->parts->page_bytes = job_page_bytes(scan->job, s->rest.len, rest.len);
     if (scan->request == BACKUP_RANGES && !s->page.more && scan->range_count > BACKUP_RANGES_MAX) {
         s->page.more = true;
         s->page.next = scan->ranges[BACKUP_RANGES_MAX].first;
@@ -245,28 +274,89 @@ static struct slice argument_for(const struct key_scan *scan, const struct sourc
 
     if (scan->request == BACKUP_CHANGES)
         return parts->hooks.cursor(parts->hooks_arg, scan->partition, source_id(scan, s));
+    if (reads_batches(scan))
+        return buf_slice(&scan->filter);
     if (scan->request == BACKUP_PIN)
         return slice_of(scan->pin, BACKUP_PIN_BYTES);
     return slice_of(scan->ranges,
                     min_u64(scan->range_count, BACKUP_RANGES_MAX) * sizeof *scan->ranges);
 }
 
-/* Request a page from the fallbacks, or from the others. A source keeps a page that covers scan->from. */
-static void request_pages(struct key_scan *scan, bool fallbacks)
+/* A local primary that is not known to be out of sync. The tool's own node need not forward its pages. */
+static const struct source *choose_supplier(const struct key_scan *scan)
 {
-    struct pipeline *node = &scan->job->node;
-    const struct position *from = &scan->from;
-    size_t pending = node->pending;
+    const struct source *best = NULL;
 
+    for (const struct source *s = scan->sources; s < scan->sources + scan->count; s++)
+        if (s->dc == 0 && s->role == ROLE_PRIMARY && !s->failed &&
+            (!s->loaded || s->page.standing == STANDING_WHOLE) &&
+            (best == NULL || strcmp(s->name, scan->job->node_name) == 0))
+            best = s;
+    return reads_batches(scan) ? best : NULL;
+}
+
+/* Name the supplier's objects that are not merged yet. Its page stays until they are, or until all pages are read again. The watermark
+ * may drop an object of a source that is not current, so such a one cannot stand in for the others. */
+static int make_filter(struct key_scan *scan, enum phase phase)
+{
+    const struct source *s = scan->supplier;
+    size_t bytes = max_u64(scan->parts->page_bytes, scan->job->dcs > 1 ? 2 * JOB_PAGE_BYTES : 0);
+
+    if (phase != PHASE_OTHERS || s == NULL || !s->loaded || !is_current(s))
+        return backup_filter_begin(&scan->filter, bytes, NULL);
+    struct slice all =
+        s->object.len > 0 ? slice_of(s->object.data, s->object.len + s->rest.len) : s->rest;
+    struct slice rest = all, object, key;
+    struct position end = s->page.next;
+    uint32_t count = 0;
+
+    while (count < BACKUP_FILTER_OBJECTS && object_cut(&rest, &object))
+        count++;
+    bool is_cut = object_cut(&rest, &object) && object_peek_key(object, &key) == 0;
+
+    if (is_cut)
+        end = position_of(key);
+    /* The others should reach the same end although they have more. */
+    int rc = backup_filter_begin(
+        &scan->filter, min_u64(max_u64(bytes, all.len) + bytes / 2, BACKUP_FILTER_PAGE_MOST),
+        is_cut || s->page.more ? &end : NULL);
+
+    for (; rc == 0 && count > 0 && object_cut(&all, &object); count--)
+        rc = backup_filter_add(&scan->filter, object);
+    return rc;
+}
+
+static enum phase phase_of(const struct key_scan *scan, const struct source *s)
+{
+    return s->role == ROLE_FALLBACK ? PHASE_FALLBACKS
+           : s == scan->supplier    ? PHASE_SUPPLIER
+                                    : PHASE_OTHERS;
+}
+
+/* Request a page from the sources of one phase. A source keeps a page that covers scan->from. */
+static bool request_pages(struct key_scan *scan, enum phase phase)
+{
+    const struct position *from = &scan->from;
+    bool batches = reads_batches(scan), has_requested = false;
+
+    if (phase == PHASE_FALLBACKS) {
+        scan->supplier = choose_supplier(scan);
+        scan->renews = false;
+    }
     for (struct source *s = scan->sources; s < scan->sources + scan->count; s++) {
-        s->requested = (s->role == ROLE_FALLBACK) == fallbacks && !s->failed &&
+        s->requested = phase_of(scan, s) == phase && !s->failed &&
                        (scan->renews || !s->loaded ||
                         (s->page.more && position_compare(&s->page.next, from) <= 0));
-        if (s->requested)
-            key_scan_request(scan->job, scan->request, s->dc, s->member, from,
-                             argument_for(scan, s));
+        if (!s->requested)
+            continue;
+        if (batches && !has_requested && make_filter(scan, phase) != 0)
+            return job_fail(scan->job, "out of memory");
+        key_scan_request(scan->job, batches ? BACKUP_BATCH : scan->request, s->dc, s->member, from,
+                         argument_for(scan, s));
+        has_requested = true;
     }
-    scan->renews = fallbacks && node->pending > pending;
+    scan->renews |= phase == PHASE_FALLBACKS && has_requested;
+    return true;
 }
 
 static bool take_pages(struct key_scan *scan)
@@ -282,9 +372,10 @@ static bool take_pages(struct key_scan *scan)
 
 static bool fetch(struct key_scan *const *scans, uint32_t count)
 {
-    for (int fallbacks = 1; fallbacks >= 0; fallbacks--) {
+    for (enum phase phase = PHASE_FALLBACKS; phase < PHASES; phase++) {
         for (uint32_t i = 0; i < count; i++)
-            request_pages(scans[i], fallbacks);
+            if (!request_pages(scans[i], phase))
+                return false;
         for (uint32_t i = 0; i < count; i++)
             if (!take_pages(scans[i]))
                 return false;
@@ -439,12 +530,6 @@ static bool load_pages(struct key_scan *scan)
 
 /* Merging. */
 
-/* Others may hold a value whose tombstone the primaries have purged. */
-static bool is_current(const struct source *s)
-{
-    return s->role == ROLE_PRIMARY && s->page.standing != STANDING_AWAY;
-}
-
 /* Merge an object into scan->merged, without the siblings that the watermark shows to be deleted. */
 static int merge_object(struct key_scan *scan, struct slice object, uint64_t horizon_ms)
 {
@@ -461,6 +546,7 @@ static int merge_object(struct key_scan *scan, struct slice object, uint64_t hor
     if (rc == 1)
         rc = object_open(&scan->other, buf_slice(&scan->buried));
     buf_clear(&scan->spare);
+    scan->stored = NULL;
     rc = rc != 0 ? rc : object_merge(&scan->merged, &scan->other, NULL, &scan->spare);
     struct buf previous = scan->result;
 
@@ -479,6 +565,8 @@ static bool merge_key(struct key_scan *scan, struct slice key, bool current, uin
 
         if (rc != 0)
             return fail_object(scan, s, rc);
+        if (scan->merged.encoded.data == s->object.data)
+            scan->stored = source_page_stored(&s->content, s->object);
         if (!next_object(scan, s))
             return false;
     }
@@ -520,10 +608,19 @@ static bool merge_pages(struct key_scan *scan, const struct position *end, key_s
         uint32_t live;
 
         object_empty(&scan->merged, key);
+        scan->stored = NULL;
         if (!merge_key(scan, key, true, 0) || !merge_key(scan, key, false, horizon_ms))
             return false;
         object_winner(&scan->merged, scan->job->started_ms, &winner, &live);
-        if ((live > 0 || scan->purpose == FOR_BACKUP) && !each(arg, &scan->merged))
+        const struct stored_value **stored = scan->parts->hooks.stored;
+
+        if (stored != NULL)
+            *stored = scan->stored;
+        bool ok = (live == 0 && scan->purpose != FOR_BACKUP) || each(arg, &scan->merged);
+
+        if (stored != NULL)
+            *stored = NULL;
+        if (!ok)
             return false;
     }
     return true;
@@ -687,7 +784,7 @@ static bool has_small_reply(const struct key_scan *scan)
 }
 
 /* A page names the start of the next, so only different parts can share a round trip. Within a data centre, more
- * than one full page would only delay the clients. */
+ * than one plain page would only delay the clients. */
 static uint32_t choose_scans(struct parts *parts, struct key_scan *chosen[ARCHIVE_PARTS])
 {
     uint32_t count = 0;
@@ -696,7 +793,9 @@ static uint32_t choose_scans(struct parts *parts, struct key_scan *chosen[ARCHIV
         if (scan->partition == scan->end_partition)
             continue;
         chosen[count++] = scan;
-        if ((~chosen[0]->unread_dcs & ((1u << scan->job->dcs) - 2)) == 0 && !has_small_reply(scan))
+        if ((~chosen[0]->unread_dcs & ((1u << scan->job->dcs) - 2)) == 0 &&
+            !has_small_reply(scan) &&
+            (parts->page_bytes <= 2 * JOB_PAGE_BYTES || count >= PARTS_AT_ONCE))
             break;
     }
     return count;

@@ -7,6 +7,9 @@
  * Copies move while the scan runs. A node drops its copy only when all primaries have it, so the scan reads
  * each range from the fallbacks first and from the primaries afterwards. A new ring restarts the range.
  *
+ * One primary, the *supplier*, sends all its objects of a range. The other replicas then get their checksums, and send only what
+ * differs. Merging an object twice changes nothing, so the result is the same.
+ *
  * Each data centre acknowledges writes by itself, so these rules apply to each. A backup saves the transfer from one whose
  * watermark shows that its writes have arrived. Otherwise the scan reads several parts of the ring in each round trip. */
 #ifndef CLOCKWISE_TOOLS_BACKUP_CLUSTER_KEY_SCAN_H
@@ -43,6 +46,9 @@ struct key_scan_hooks {
 
     /* With job->skips_absent: a partition without a replica that is in sync is left out, and is no failure. */
     bool skips_partitions;
+
+    /* If not NULL: while `each` runs, *stored is its object as a replica has compressed it, or NULL. */
+    const struct stored_value **stored;
 };
 
 /* For a backup. `each` also receives the objects without a live sibling. Returns false after a failure, or if a callback did.

@@ -3,21 +3,54 @@
 
 #include "base/err.h"
 #include "core/available/object/object_backup.h"
+#include "tools/backup/format/batch_block.h"
 #include "tools/backup/save/member_walk.h"
 
 #define BLOCK_BYTES ((size_t)128 << 10)
 
+static void move_records_to_batch(struct backup_objects_part *part)
+{
+    struct stored_value records = stored_value_plain(buf_slice(&part->block));
+
+    if (records.plain_len > 0)
+        batch_block_add(&part->writer, BATCH_BLOCK_RECORDS, &records);
+    part->batch_bytes += records.plain_len;
+    buf_clear(&part->block);
+}
+
 static bool write_block(struct job *job, struct backup_objects_part *part)
 {
-    struct slice records = buf_slice(&part->block);
+    size_t bytes = part->batch_bytes + buf_len(&part->block);
+    bool is_batch = part->batch_bytes > 0;
 
-    buf_clear(&part->block);
-    if (!job_archive_ok(job, archive_write(&part->stream, records)))
+    if (is_batch)
+        move_records_to_batch(part);
+    int rc = is_batch ? row_batch_end(&part->writer) : 0;
+
+    if (rc != 0)
+        return job_fail(job, "cannot save a key of database 0: %s", err_text(rc));
+    if (!job_archive_ok(job, is_batch ? archive_write_batch(&part->stream, buf_slice(&part->batch))
+                                      : archive_write(&part->stream, buf_slice(&part->block))))
         return false;
-    job->progress.bytes += records.len;
-    job_advance(job, records.len);
+    part->batch_bytes = 0;
+    buf_clear(&part->batch);
+    buf_clear(&part->block);
+    job->progress.bytes += bytes;
+    job_advance(job, bytes);
     buf_shrink(&part->block, 2 * BLOCK_BYTES);
+    buf_shrink(&part->batch, 2 * ROW_BATCH_BYTES);
     return true;
+}
+
+/* A batch should be large, because it may carry dictionaries. But a low rate limit needs small steps. */
+static bool is_full(const struct job *job, const struct backup_objects_part *part)
+{
+    size_t records = buf_len(&part->block);
+
+    if (part->batch_bytes == 0 || !job_hurries(job))
+        return part->batch_bytes + records >= BLOCK_BYTES;
+    return buf_len(&part->batch) + records >= ROW_BATCH_BYTES ||
+           part->batch_bytes + records >= JOB_PAGE_MOST;
 }
 
 static bool open_part(struct backup_objects *o, uint32_t index)
@@ -50,6 +83,9 @@ bool backup_objects_encode(struct backup_objects *o, const struct object *object
     int rc = object_backup_encode(object, o->job->started_ms, &o->body);
 
     *record = (struct archive_object){ARCHIVE_TYPE_SIBLINGS, object->key, buf_slice(&o->body)};
+    /* The record of any other object depends on the time. */
+    if (object->sibling_count != 1 || object_is_mergeable(object))
+        o->stored = NULL;
     if (rc != 0)
         return job_fail(o->job, "cannot save a key of database 0: %s", err_text(rc));
     if (record->body.len > 0 && slice_equal(object->key, slice_str(JOB_MARKER)))
@@ -70,11 +106,22 @@ static bool add_record(struct backup_objects *o, const struct position *position
 
     if (!part->open && !open_part(o, index))
         return false;
-    if (archive_add_object(&part->block, record) != 0)
+    /* The largest record and a batch do not fit into one block. */
+    if (record->body.len > JOB_PAGE_MOST && !write_block(o->job, part))
+        return false;
+    if (o->stored != NULL && record->type == ARCHIVE_TYPE_SIBLINGS &&
+        record->body.data == buf_head(&o->body)) {
+        if (part->batch_bytes == 0)
+            row_batch_begin(&part->writer, &part->batch);
+        move_records_to_batch(part);
+        batch_block_add(&part->writer, BATCH_BLOCK_OBJECT, o->stored);
+        part->batch_bytes += o->stored->plain_len;
+    } else if (archive_add_object(&part->block, record) != 0) {
         return job_fail(o->job, "out of memory");
+    }
     part->stream.file.keys += counts;
     o->job->progress.keys += counts;
-    return buf_len(&part->block) < BLOCK_BYTES || write_block(o->job, part);
+    return !is_full(o->job, part) || write_block(o->job, part);
 }
 
 bool backup_objects_add(struct backup_objects *o, const struct position *position,
@@ -96,6 +143,7 @@ bool backup_objects_end(struct backup_objects *o, bool ok)
             archive_write_cancel(&part->stream);
         archive_stream_close(&part->stream);
         buf_free(&part->block);
+        buf_free(&part->batch);
     }
     buf_free(&o->body);
     buf_free(&o->changes);
@@ -223,8 +271,10 @@ static bool end_partition(void *o, struct key_scan *scan, uint32_t partition)
 bool backup_objects_copy(struct job *job)
 {
     struct backup_objects o;
-    bool ok = backup_objects_begin(&o, job, true) &&
-              key_scan_backup(job, &(struct key_scan_hooks){.end = end_partition}, save_object, &o);
+    bool ok =
+        backup_objects_begin(&o, job, true) &&
+        key_scan_backup(job, &(struct key_scan_hooks){.end = end_partition, .stored = &o.stored},
+                        save_object, &o);
 
     return backup_objects_end(&o, ok);
 }

@@ -14,11 +14,15 @@ struct backup_objects {
     struct backup_objects_part {
         bool open;
         struct archive_stream stream;
-        struct buf block;
-        struct large_keys large; /* of the partition that is being read */
+        struct buf block;               /* records */
+        struct buf batch;               /* what precedes them, if it has a compressed object */
+        struct row_batch_writer writer; /* of `batch` */
+        size_t batch_bytes;             /* plain */
+        struct large_keys large;        /* of the partition that is being read */
     } parts[ARCHIVE_PARTS];
     struct buf body, changes;
-    bool counted; /* the current large collection */
+    const struct stored_value *stored; /* for struct key_scan_hooks */
+    bool counted;                      /* the current large collection */
 };
 
 /* Only a full copy has files without records. Call backup_objects_end() in either case. */

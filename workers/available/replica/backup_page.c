@@ -3,7 +3,9 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "base/row_batch.h"
 #include "core/available/large/large.h"
+#include "core/available/object/backup_filter.h"
 #include "core/available/object/change_report.h"
 #include "core/available/object/object_backup.h"
 #include "store/changes.h"
@@ -24,25 +26,45 @@ struct reader {
     uint32_t rows;
     size_t bytes, most;
     int error;
+    const struct backup_filter *filter; /* with it, the objects go to `batch` */
+    struct row_batch_writer batch;
 };
+
+/* Count a row of so many plain bytes, unless the page ends before it. */
+static bool admit_row(struct reader *r, const struct position *pos, size_t bytes)
+{
+    r->passed_end = r->end != NULL && position_compare(pos, r->end) > 0;
+    if (r->page.more || r->error != 0 || r->passed_end)
+        return false;
+    /* Objects with one position stay on one page, because the position is the cursor. */
+    if ((r->rows > 0 && r->bytes + bytes > r->most && position_compare(pos, &r->last) != 0) ||
+        (r->filter != NULL && backup_filter_ends_before(r->filter, pos))) {
+        r->page.more = true;
+        r->page.next = *pos;
+        return false;
+    }
+    r->last = *pos;
+    r->rows++;
+    r->bytes += bytes;
+    return true;
+}
 
 static void add_object(void *arg, const struct position *pos, struct slice object)
 {
     struct reader *r = arg;
 
-    r->passed_end = r->end != NULL && position_compare(pos, r->end) > 0;
-    if (r->page.more || r->error != 0 || r->passed_end)
-        return;
-    /* Objects with one position stay on one page, because the position is the cursor. */
-    if (r->rows > 0 && r->bytes + object.len > r->most && position_compare(pos, &r->last) != 0) {
-        r->page.more = true;
-        r->page.next = *pos;
-        return;
-    }
-    r->error = buf_append(r->out, object.data, object.len);
-    r->last = *pos;
-    r->rows++;
-    r->bytes += object.len;
+    if (admit_row(r, pos, object.len))
+        r->error = buf_append(r->out, object.data, object.len);
+}
+
+static void add_stored(void *arg, const struct position *pos, const struct stored_value *row)
+{
+    struct reader *r = arg;
+    uint8_t number[8];
+
+    store_be64(number, r->rows);
+    if (admit_row(r, pos, row->plain_len) && !backup_filter_has(r->filter, row))
+        row_batch_add(&r->batch, slice_of(number + 5, 3), row);
 }
 
 static int read_rows(struct worker *w, uint32_t partition, struct position cursor, struct reader *r)
@@ -53,7 +75,9 @@ static int read_rows(struct worker *w, uint32_t partition, struct position curso
     while (rc == 0 && !r->page.more && r->error == 0) {
         uint32_t before = r->rows;
 
-        rc = store_scan(w->store, partition, &cursor, rows, add_object, r);
+        rc = r->filter != NULL
+                 ? store_scan_stored(w->store, partition, &cursor, rows, add_stored, r)
+                 : store_scan(w->store, partition, &cursor, rows, add_object, r);
         if (r->passed_end)
             return rc < 0 && rc != -ERR_COLD ? rc : r->error;
         if (rc == 0 && !r->page.more && (r->rows == before || r->bytes >= r->most)) {
@@ -63,6 +87,8 @@ static int read_rows(struct worker *w, uint32_t partition, struct position curso
             rows = (uint32_t)((r->most - r->bytes) * r->rows / r->bytes) + FIRST_ROWS;
             if (r->end != NULL) /* rows beyond it are read in vain */
                 rows = (uint32_t)min_u64(rows, (uint64_t)4 * (r->rows - before));
+            if (r->filter != NULL && r->rows < r->filter->count) /* likewise */
+                rows = (uint32_t)min_u64(rows, r->filter->count - r->rows + FIRST_ROWS);
         }
     }
     if (rc == -ERR_COLD && r->rows > 0) { /* the next page waits for the disk */
@@ -71,6 +97,20 @@ static int read_rows(struct worker *w, uint32_t partition, struct position curso
         rc = 0;
     }
     return rc < 0 ? rc : r->error;
+}
+
+static int read_batch(struct worker *w, const struct engine_scan *scan, struct reader *r)
+{
+    static struct backup_filter filter;
+
+    if (!backup_filter_open(&filter, scan->pattern))
+        return -ERR_INVAL;
+    r->filter = &filter;
+    r->most = filter.page_bytes;
+    row_batch_begin(&r->batch, r->out);
+    int rc = read_rows(w, scan->partition, scan->from, r), ended = row_batch_end(&r->batch);
+
+    return ended != 0 ? ended : rc;
 }
 
 static void count_bytes(void *bytes, const struct position *pos, struct slice object)
@@ -208,6 +248,8 @@ static int read_request(struct worker *w, const struct engine_scan *scan, struct
     switch ((enum backup_request)scan->type) {
     case BACKUP_PAGE:
         return read_rows(w, scan->partition, scan->from, r);
+    case BACKUP_BATCH:
+        return read_batch(w, scan, r);
     case BACKUP_CHANGES:
         return store_report_changes(w->store, scan->partition, scan->pattern, r->out);
     case BACKUP_RANGES:

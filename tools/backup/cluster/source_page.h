@@ -1,0 +1,22 @@
+/* The objects of one member's page of database 0, which key_scan.c merges with those of the others. No I/O. */
+#ifndef CLOCKWISE_TOOLS_BACKUP_CLUSTER_SOURCE_PAGE_H
+#define CLOCKWISE_TOOLS_BACKUP_CLUSTER_SOURCE_PAGE_H
+
+#include "base/stored_value.h"
+
+/* All zero at first. */
+struct source_page {
+    struct buf objects; /* encoded, one after the other */
+    struct buf batch;
+    struct buf compressed; /* where each compressed row of the batch is in `objects` */
+};
+
+/* Replace the content by what follows the header of a reply. 0, -ERR_NOMEM, or another error if a batch is malformed. */
+int source_page_set(struct source_page *page, struct slice body, bool is_batch);
+
+/* The compressed row that holds only this one of `objects`, or NULL. Ask for them in their order. */
+const struct stored_value *source_page_stored(struct source_page *page, struct slice object);
+
+void source_page_free(struct source_page *page);
+
+#endif
