@@ -26,6 +26,13 @@
 /* While other shards still have rows to send, one that has caught up is asked for its changes this often. */
 #define POLL_US 200000
 
+/* So many shards are read from their leaders directly. If one is silent for this long, the tool's node forwards its pages again. */
+#define LINKS_MOST      32
+#define LINK_TIMEOUT_MS 5000
+
+/* Meanwhile the connection to that node must not be idle for client_idle. */
+#define KEEPALIVE_US 500000
+
 enum outcome {
     COPIED,
     FAILED,   /* the reason has been printed */
@@ -41,6 +48,8 @@ struct shard {
     uint64_t heads;
     bool complete; /* the file adds up to the shard's rows as of its last page */
     bool is_busy;  /* that page shows a heavy load of writes */
+    bool has_sought_leader;
+    struct pipeline *link; /* to its leader, or NULL */
     unsigned restarts;
 };
 
@@ -49,6 +58,7 @@ struct request {
     int64_t id, page;
     uint64_t sent_us;
     size_t bytes;
+    struct pipeline *connection;
 };
 
 struct copy {
@@ -60,12 +70,14 @@ struct copy {
     unsigned failed_cuts;
     bool refused; /* a request has failed since the last pause */
     bool hurries; /* no low --rate holds it back */
-    bool hopeless;
+    bool hopeless, has_links;
     size_t page_bytes; /* to request */
     struct shard *shards;
     struct backup_mark *marks;          /* may be NULL */
     struct request window[WINDOW_MOST]; /* a ring */
     uint64_t sent, taken, round_trip_us;
+    struct pipeline *links[LINKS_MOST]; /* owned; by shard */
+    uint64_t keepalive_us;
 };
 
 static int64_t new_id(void)
@@ -127,16 +139,17 @@ static bool has_room(const struct copy *c)
 
 static void request_page(struct copy *c, uint32_t index, bool last)
 {
-    struct pipeline *node = &c->job->node;
     struct shard *s = &c->shards[index];
+    /* Only job->node repeats a lost request, and the failure of a last page would cost the whole copy. */
+    struct pipeline *node = s->link != NULL && !last ? s->link : &c->job->node;
     bool batches = !last && c->job->protocol >= PROTOCOL_ROW_BATCHES;
 
     ASSERT(c->sent - c->taken < WINDOW_MOST);
     s->requested_us = clock_mono_us();
     c->window[c->sent++ % WINDOW_MOST] =
-        (struct request){index, s->id, s->requested, s->requested_us, c->page_bytes};
-    job_begin_command(c->job, "CW.BACKUP", c->database, index,
-                      (c->count > 1 ? 6u : 4u) + (c->marks != NULL) + 2u * batches);
+        (struct request){index, s->id, s->requested, s->requested_us, c->page_bytes, node};
+    job_begin_command_on(c->job, node, "CW.BACKUP", c->database, index,
+                         (c->count > 1 ? 6u : 4u) + (c->marks != NULL) + 2u * batches);
     pipeline_number(node, s->id);
     pipeline_number(node, s->requested++);
     if (c->count > 1) {
@@ -154,6 +167,7 @@ static void request_page(struct copy *c, uint32_t index, bool last)
     }
     pipeline_text(node, "KEEP");
     pipeline_number(node, s->page);
+    pipeline_push(node);
 }
 
 bool backup_rows_take_mark(const struct reply *reply, struct backup_mark *mark)
@@ -262,9 +276,15 @@ static bool take_page(struct copy *c)
     struct shard *s = &c->shards[request.shard];
     struct archive_file *file = &s->stream.file;
     const struct reply *reply;
+    struct reply lost;
 
-    if (!job_receive(job, &job->node, &reply))
-        return false;
+    if (request.connection == &job->node) {
+        if (!job_receive(job, &job->node, &reply))
+            return false;
+    } else if (pipeline_read(request.connection, &reply) != 0) {
+        s->link = NULL;
+        reply = refusal_of("TRYAGAIN lost the connection to the leader", &lost);
+    }
     /* It was requested behind a page that has failed, or that has ended the backup. */
     if (request.id != s->id || request.page != s->page || (c->count == 1 && s->complete))
         return true;
@@ -332,14 +352,55 @@ static bool read_round(struct copy *c, bool last)
     return take_all_pages(c);
 }
 
+static void close_link(struct copy *c, uint32_t index)
+{
+    if (c->links[index] != NULL)
+        pipeline_close(c->links[index]);
+    free(c->links[index]);
+    c->links[index] = NULL;
+}
+
+/* Each attempt at a shard tries this once, and only if it needs more than one page. */
+static void connect_to_leaders(struct copy *c)
+{
+    ASSERT(c->taken == c->sent);
+    for (uint32_t i = 0; i < min_u64(c->count, LINKS_MOST); i++) {
+        struct shard *s = &c->shards[i];
+
+        if (s->complete || s->has_sought_leader)
+            continue;
+        s->has_sought_leader = true;
+        close_link(c, i);
+        struct pipeline *link = malloc(sizeof *link);
+
+        if (link == NULL || !job_open_leader(c->job, c->database, i, link)) {
+            free(link);
+            continue;
+        }
+        link->client.timeout_ms = LINK_TIMEOUT_MS;
+        s->link = c->links[i] = link;
+        c->has_links = true;
+    }
+}
+
+static bool keep_alive(struct copy *c)
+{
+    if (c->job->node.pending > 0 || clock_mono_us() < c->keepalive_us)
+        return true;
+    c->keepalive_us = clock_mono_us() + KEEPALIVE_US;
+    return job_read_time(c->job, &(uint64_t){0});
+}
+
 /* Read until every shard has caught up, or a request fails. */
 static bool catch_up(struct copy *c)
 {
+    if (!c->refused)
+        connect_to_leaders(c);
     for (uint32_t i = 0; !c->refused && !all_are_complete(c);) {
         const struct shard *s = &c->shards[i];
 
         if (!has_room(c)) {
-            if (!take_page(c))
+            if (!take_page(c) || (c->has_links && !keep_alive(c)))
                 return false;
             continue;
         }
@@ -474,6 +535,8 @@ static enum outcome try_database(struct job *job, uint32_t database, struct back
 
     if (outcome != COPIED)
         job->progress.keys = c.keys_before;
+    for (uint32_t i = 0; i < LINKS_MOST; i++)
+        close_link(&c, i);
     free(c.shards);
     return outcome;
 }
