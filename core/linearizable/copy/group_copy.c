@@ -12,6 +12,7 @@
 #include "core/linearizable/value/data_restore.h"
 
 #define PAGE_CHANGES 32768u
+#define PAGE_ROWS    8192u /* that a page with a batch reads, unless it makes up for writes */
 
 /* A copy fails if the keys of its changed rows exceed this. */
 #define CHANGED_BYTES ((size_t)32 << 20)
@@ -338,38 +339,52 @@ struct pass {
     struct group_page *page;
     struct row_batch_writer batch;
     struct buf plain, joined;
+    size_t least, most; /* of the page's changes and read bytes */
+    uint32_t rows;
     struct slice key; /* of the row at hand */
     struct stored_value value;
 };
 
-/* Does the row at hand stay as it is stored? It decompresses no head that has a summary. */
-static bool keeps_value(const struct group_copy *copy, uint8_t table, struct pass *p)
+enum row_form { ROW_STORED, ROW_CONVERTED, ROW_OMITTED };
+
+/* How a batch holds the row at hand. It decompresses no head that has a summary. A split's deletion table sorts after its heads as
+ * records, but before them as rows. And a log entry has no room for a batch with the longest row. */
+static enum row_form form_of(const struct group_copy *copy, uint8_t table, struct pass *p)
 {
     struct data_head head;
     struct slice name;
 
-    if (table == DATA_TABLE_ELEMENT)
-        return copy->purpose == GROUP_COPY_SPLIT || !data_restore_converts_element(p->key);
+    if (table == 0 || table == DATA_TABLE_GARBAGE ||
+        (copy->purpose == GROUP_COPY_SPLIT &&
+         (table == DATA_SPACE_DELETION || p->value.plain_len > ROW_BATCH_BYTES)))
+        return ROW_CONVERTED;
+    if (table == DATA_TABLE_ELEMENT && copy->purpose == GROUP_COPY_BACKUP &&
+        data_restore_converts_element(p->key))
+        return ROW_CONVERTED;
     if (table != DATA_TABLE_HEAD)
-        return table != 0 && table != DATA_TABLE_GARBAGE;
+        return ROW_STORED;
     if (data_stage_decode_head(&p->value, &p->plain, &head, &name) != 0)
-        return false;
+        return ROW_CONVERTED;
     p->page->has_field_expiry |= head.first_field_ms != 0;
-    return data_shard_of_key(name, copy->bits) == copy->shard && keeps_head(copy, &head);
+    if (data_shard_of_key(name, copy->bits) != copy->shard)
+        return head.generation != 0 ? ROW_CONVERTED : ROW_OMITTED;
+    return keeps_head(copy, &head) ? ROW_STORED : ROW_CONVERTED;
 }
 
 static int add_cursor_row(const struct group_copy *copy, struct pass *p)
 {
     struct slice plain;
     struct record r;
+    enum row_form form =
+        p->page->wants_batch ? form_of(copy, convert_key(copy, p->key, &r), p) : ROW_CONVERTED;
 
-    if (p->page->wants_batch && keeps_value(copy, convert_key(copy, p->key, &r), p)) {
+    if (form == ROW_STORED)
         row_batch_add(&p->batch, data_row_slice(&r.key), &p->value);
+    if (form != ROW_CONVERTED)
         return 0;
-    }
     int rc = stored_value_expand(&p->value, &p->plain, &plain);
 
-    if (rc != 0 || !p->page->wants_batch)
+    if (rc != 0 || !p->page->wants_batch || copy->purpose == GROUP_COPY_SPLIT)
         return rc != 0 ? rc : add_row(copy, (struct data_row){p->key, plain}, &p->page->records);
     if (!convert_row(copy, p->key, &plain, &r))
         return 0;
@@ -399,18 +414,28 @@ static bool skip_retained(const struct group_copy *copy, struct data_txn *txn, s
                                 &p->key, &p->value);
 }
 
+/* Small rows and values that do not compress take longer for each byte, at both ends. */
+static bool is_full(const struct pass *p)
+{
+    const struct group_page *page = p->page;
+    bool is_long =
+        page->wants_batch && (p->rows >= PAGE_ROWS || buf_len(&page->batch) >= ROW_BATCH_BYTES);
+
+    return page->changes + page->read >= (is_long ? p->least : p->most);
+}
+
 /* Add the rows with this prefix that the cursor has not passed. Returns false if the page is full first. */
 static bool add_rows(struct group_copy *copy, struct data_txn *txn, struct slice prefix,
-                     size_t most, struct pass *p)
+                     struct pass *p)
 {
     struct slice from = data_row_slice(&copy->cursor);
     struct group_page *page = p->page;
     uint64_t retained = 0;
 
-    ASSERT(prefix.len > 0 && most <= GROUP_COPY_PAGE_MOST);
+    ASSERT(prefix.len > 0 && p->least <= p->most && p->most <= GROUP_COPY_PAGE_MOST);
     from = slice_compare(from, prefix) > 0 ? from : prefix;
     for (bool found = data_txn_seek_stored(txn, prefix, from, &p->key, &p->value); found;) {
-        if (page->changes + page->read >= most) {
+        if (is_full(p)) {
             copy->cursor.len = 0;
             data_row_add_bytes(&copy->cursor, p->key);
             return false;
@@ -424,6 +449,7 @@ static bool add_rows(struct group_copy *copy, struct data_txn *txn, struct slice
             continue;
         }
         page->read += bytes;
+        p->rows++;
         note_error(txn, add_cursor_row(copy, p));
         found = data_txn_next_stored(txn, prefix, &p->key, &p->value);
     }
@@ -458,15 +484,16 @@ void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes
     size_t changes_left = add_changes(copy, txn, PAGE_CHANGES, GROUP_COPY_PAGE_MOST, page);
     size_t owed =
         copy->owed_bytes + page->changes - group_min(page->changes, GROUP_COPY_BUSY_BYTES);
-    size_t most = group_min(page->changes + bytes + owed, GROUP_COPY_PAGE_MOST);
     size_t count = is_at_end(copy) ? 0 : list_tables(copy, tables);
     bool complete = changes_left == 0;
-    struct pass pass = {.page = page};
+    struct pass pass = {.page = page,
+                        .least = group_min(page->changes + owed, GROUP_COPY_PAGE_MOST),
+                        .most = group_min(page->changes + owed + bytes, GROUP_COPY_PAGE_MOST)};
 
     if (page->wants_batch)
         row_batch_begin(&pass.batch, &page->batch);
     for (size_t i = 0; i < count && complete; i++)
-        complete = add_rows(copy, txn, data_row_slice(&tables[i]), most, &pass);
+        complete = add_rows(copy, txn, data_row_slice(&tables[i]), &pass);
     if (pass.batch.rows > 0 || pass.batch.error != 0)
         note_error(txn, row_batch_end(&pass.batch));
     else

@@ -45,7 +45,7 @@ struct group_page {
     bool wants_batch; /* set by the caller */
     struct buf records;
     /* A row batch with the rows at the cursor, or empty. It follows the changes. Its keys are those of records, but it keeps extents.
-     * Garbage rows stay records, because they come out of order. */
+     * Garbage rows stay records, because they come out of order. So do a split's deletion table and its very long rows. */
     struct buf batch;
     bool has_field_expiry; /* a head of the batch has one */
     size_t changes;        /* the bytes of `records` that are rows behind the cursor */
@@ -67,7 +67,7 @@ void group_copy_throttle(struct group_copy *copy, struct group_replica *r, uint6
 /* Why the noted changes no longer lead to the present rows, as an error reply, or NULL. */
 const char *group_copy_obstacle(const struct group_copy *copy, struct data_txn *txn);
 
-/* The next page. It has about `bytes` of rows at the cursor, plus as many as clients have written ahead of it since the previous
+/* The next page. It has up to about `bytes` of rows at the cursor, plus as many as clients have written ahead of it since the previous
  * page. Otherwise the cursor might never reach the end. Each write beyond GROUP_COPY_BUSY_BYTES adds its size once more, so that
  * the changes stay in proportion to the rows. A page that fails with -ERR_COLD leaves the copy as it was. */
 void group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes,

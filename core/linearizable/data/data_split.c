@@ -9,12 +9,16 @@
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_stage.h"
 #include "core/planted.h"
 
 #define TRIM_BYTES (256u << 10) /* that one step reads */
 
+#define BATCH_MARK 0 /* is no kind of effect */
+
 #define DELETION_KEY_BYTES   3
 #define GENERATION_KEY_BYTES 9
+#define HEAD_KEY_BYTES       17
 
 struct slice data_split_row(struct data_row_key *key)
 {
@@ -118,11 +122,22 @@ void data_split_begin_copy(struct data_txn *txn)
     data_split_advance(txn, DATA_SPLIT_BEGIN_COPY);
 }
 
-/* RENAME can bring a value whose elements an earlier page has marked as garbage. A key with a lease fails the split later. */
+/* RENAME can bring a value whose elements an earlier page has marked as garbage. */
+static void keep_elements(struct data_txn *txn, const struct data_head *head)
+{
+    struct data_row_key key;
+
+    if (head->generation != 0 && !COORD_BUG(GROUP_SPLIT_RENAMED_STAYS_GARBAGE) &&
+        data_txn_get(txn, data_row_garbage(&key, data_staged_epoch(txn), head->generation),
+                     &(struct slice){0}))
+        data_txn_delete(txn, data_row_slice(&key));
+}
+
+/* A key with a lease fails the split later. */
 static bool put_head(struct data_txn *txn, struct data_split_copy *copy, struct hash128 id,
                      struct slice value)
 {
-    struct slice name, inline_value, garbage;
+    struct slice name, inline_value;
     struct data_row_key key;
     struct data_head head;
 
@@ -130,23 +145,21 @@ static bool put_head(struct data_txn *txn, struct data_split_copy *copy, struct 
         return false;
     data_txn_put(txn, data_row_head(&key, data_staged_epoch(txn), id), &value, 1);
     data_key_index_staged(txn, data_staged_epoch(txn), id, &head);
-    if (head.generation != 0 && !COORD_BUG(GROUP_SPLIT_RENAMED_STAYS_GARBAGE) &&
-        data_txn_get(txn, data_row_garbage(&key, data_staged_epoch(txn), head.generation),
-                     &garbage))
-        data_txn_delete(txn, data_row_slice(&key));
+    keep_elements(txn, &head);
     copy->keys++;
     copy->expiring += head.expiry_ms != 0;
     return true;
 }
 
-/* The row key of a record that is no head. False if it belongs to no table of a copy. */
+/* The row key of a record. False if it belongs to no table of a copy. */
 static bool staged_key(const struct data_txn *txn, struct slice from, struct data_row_key *key)
 {
     uint8_t table = from.data[0];
 
     if (table == DATA_SPACE_DELETION && from.len == DELETION_KEY_BYTES)
         data_row_space(key, DATA_SPACE_DELETION);
-    else if ((table == DATA_TABLE_GARBAGE && from.len == GENERATION_KEY_BYTES) ||
+    else if ((table == DATA_TABLE_HEAD && from.len == HEAD_KEY_BYTES) ||
+             (table == DATA_TABLE_GARBAGE && from.len == GENERATION_KEY_BYTES) ||
              (table == DATA_TABLE_ELEMENT && from.len >= GENERATION_KEY_BYTES &&
               from.len - 1 <= DATA_ROW_KEY_MAX - DATA_TABLE_PREFIX))
         data_row_table(key, data_staged_epoch(txn), table);
@@ -163,7 +176,7 @@ static bool add_record(struct data_txn *txn, struct data_split_copy *copy,
     struct slice from = record->row.key;
     struct data_row_key key;
 
-    if (from.len == 1 + sizeof(struct hash128) && from.data[0] == DATA_TABLE_HEAD) {
+    if (from.len == HEAD_KEY_BYTES && from.data[0] == DATA_TABLE_HEAD) {
         struct hash128 id = {load_be64(from.data + 1), load_be64(from.data + 9)};
 
         data_key_unstage(txn, id, deletes, &copy->keys, &copy->expiring);
@@ -178,15 +191,71 @@ static bool add_record(struct data_txn *txn, struct data_split_copy *copy,
     return true;
 }
 
+/* Give the rows their whole keys. Heads and elements keep their order then. */
+static int stage_rows(struct data_txn *txn, struct row_batch rows, struct buf *out)
+{
+    struct row_batch_writer w;
+    struct stored_value value;
+    struct buf scratch = {0};
+    struct data_row_key key;
+    struct data_head head;
+    struct slice from, name;
+    int rc = 0;
+
+    row_batch_begin(&w, out);
+    while (rc == 0 && data_txn_pause(txn) && row_batch_next(&rows, &from, &value)) {
+        bool is_head = from.data[0] == DATA_TABLE_HEAD;
+
+        if ((!is_head && from.data[0] != DATA_TABLE_ELEMENT) || !staged_key(txn, from, &key))
+            rc = -ERR_FORMAT;
+        else if (is_head && (rc = data_stage_decode_head(&value, &scratch, &head, &name)) == 0)
+            keep_elements(txn, &head);
+        if (rc == 0)
+            row_batch_add(&w, data_row_slice(&key), &value);
+    }
+    buf_free(&scratch);
+    return rc != 0 ? rc : row_batch_end(&w);
+}
+
+/* A member has read the values from its runs, so nobody expands them here. */
+static void add_batch(struct data_txn *txn, struct data_split_copy *copy, struct slice bytes)
+{
+    struct buf staged = {0};
+    struct row_batch rows;
+    int rc = row_batch_open(&rows, bytes);
+
+    /* Growing step by step would copy it several times. */
+    if (rc == 0)
+        (void)buf_reserve(&staged,
+                          bytes.len + (size_t)rows.rows * DATA_TABLE_PREFIX + DICTIONARY_MAX);
+    if (rc == 0 && (rc = stage_rows(txn, rows, &staged)) == 0 &&
+        (rc = row_batch_open(&rows, buf_slice(&staged))) == 0) {
+        data_stage_index_batch(txn, rows, &copy->keys, &copy->expiring);
+        data_txn_put_batch(txn, buf_slice(&staged));
+    }
+    if (rc != 0)
+        data_txn_fail(txn, rc == -ERR_NOMEM ? rc : -ERR_FORMAT);
+    buf_free(&staged);
+}
+
+void data_split_join_page(struct data_txn *txn, struct buf *records, struct slice batch)
+{
+    if (batch.len > 0 && (buf_append(records, &(uint8_t){BATCH_MARK}, 1) != 0 ||
+                          buf_append(records, batch.data, batch.len) != 0))
+        data_txn_fail(txn, -ERR_NOMEM);
+}
+
 void data_split_add_records(struct data_txn *txn, struct data_split_copy *copy,
                             struct slice records)
 {
     struct data_effect record;
 
     ASSERT(txn->state.splitting & DATA_SPLIT_COPIES || txn->error != 0);
-    while (records.len > 0 && txn->error == 0)
+    while (records.len > 0 && records.data[0] != BATCH_MARK && txn->error == 0)
         if (data_effects_next(&records, &record) != 0 || !add_record(txn, copy, &record))
             data_txn_fail(txn, -ERR_FORMAT);
+    if (records.len > 0 && txn->error == 0)
+        add_batch(txn, copy, slice_of(records.data + 1, records.len - 1));
 }
 
 /* Trimming. */

@@ -107,7 +107,9 @@ static inline bool data_split_await_opening(struct data_txn *txn)
 
 /* A new shard. Start an empty copy in place of any other. */
 void data_split_begin_copy(struct data_txn *txn);
-/* Add the records of a page (core/linearizable/copy/group_copy.h). Malformed ones fail with -ERR_FORMAT. */
+/* A page (core/linearizable/copy/group_copy.h) travels as its records, and then a zero byte and its batch, unless that is empty. */
+void data_split_join_page(struct data_txn *txn, struct buf *records, struct slice batch);
+/* Add such a page. A malformed one fails with -ERR_FORMAT. */
 void data_split_add_records(struct data_txn *txn, struct data_split_copy *copy,
                             struct slice records);
 /* Make the copy garbage, if there is one. */

@@ -7,16 +7,17 @@
 int data_stage_decode_head(const struct stored_value *value, struct buf *scratch,
                            struct data_head *head, struct slice *name)
 {
+    const struct slice start = value->summary.len > 0 ? value->summary : stored_value_start(value);
     struct slice plain, inline_value;
     uint8_t *padded;
 
     buf_clear(scratch);
-    if (stored_value_is_compressed(value) && value->summary.len > 0 &&
+    if (stored_value_is_compressed(value) &&
         (padded = buf_reserve(scratch, value->plain_len + DATA_HEAD_MAX)) != NULL) {
-        memset(mempcpy(padded, value->summary.data, value->summary.len), 0, DATA_HEAD_MAX);
+        memset(mempcpy(padded, start.data, start.len), 0, DATA_HEAD_MAX);
         plain = slice_of(padded, value->plain_len);
         if (data_row_decode_head(plain, head, name, &inline_value) == 0 &&
-            inline_value.data <= padded + value->summary.len)
+            inline_value.data <= padded + start.len)
             return 0;
     }
     int rc = stored_value_expand(value, scratch, &plain);

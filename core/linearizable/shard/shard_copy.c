@@ -7,8 +7,11 @@
 /* So many pairs at a time pass their rows for the first time. The others have not begun, or only follow changes. */
 #define FIRST_PASSES 4
 
-/* Between data centres, those pairs share a window of so many slices. A page stays in it for two round trips. */
+/* Those pairs share a window of so many slices. A page stays in it for two round trips. */
 #define WINDOW_SLICES 48
+
+/* Of a pair within a data centre: one is read, one is logged, and one travels. More would only delay the clients. */
+#define NEAR_PAGES 3
 
 struct page {
     struct buf records;
@@ -77,14 +80,19 @@ bool shard_copy_is_complete(const struct shard_split *split, uint64_t lock)
 
 /* Flow control. */
 
-/* Of one pair. Within a data centre, more pages would only delay the clients. */
+/* Of one pair. */
 static uint32_t window_slices(const struct shard_split *split)
+{
+    return WINDOW_SLICES / (uint32_t)group_min(shard_split_pairs(split), FIRST_PASSES);
+}
+
+static uint32_t window_pages(const struct shard_split *split)
 {
     const struct group_set *s = split->all->set;
 
-    if (!group_is_distant(s->view, split->database))
-        return 1;
-    return WINDOW_SLICES / (uint32_t)group_min(shard_split_pairs(split), FIRST_PASSES);
+    if (group_is_distant(s->view, split->database))
+        return window_slices(split);
+    return shard_source_sends_batches(s) ? NEAR_PAGES : 1;
 }
 
 static uint64_t window_bytes(const struct shard_split *split)
@@ -96,20 +104,14 @@ static uint64_t window_bytes(const struct shard_split *split)
 static bool has_room(const struct shard_split *split, const struct shard_pair *pair)
 {
     return is_drained(pair) || (pair->state == PAIR_SCANNING && pair->read > 0 &&
-                                pair->requested - pair->ingested < window_slices(split) &&
+                                pair->requested - pair->ingested < window_pages(split) &&
                                 pair->queued_bytes < window_bytes(split));
-}
-
-static uint64_t rate_of(const struct group_set *s)
-{
-    return s->options.settings != NULL ? s->options.settings->split_bandwidth : 0;
 }
 
 /* The rest of a page. What is read beyond a page makes up for the clients' writes. */
 static uint64_t unread_bytes(const struct shard_split *split, uint64_t read_bytes)
 {
-    uint64_t bytes =
-        shard_source_page_bytes(split->all->set, split->database, window_slices(split) > 1);
+    uint64_t bytes = shard_source_page_bytes(split->all->set);
 
     return bytes - min_u64(read_bytes, bytes);
 }
@@ -165,7 +167,7 @@ static void send_pages(struct shard_split *split, struct shard_pair *pair)
 static uint64_t request_pages(struct shard_split *split, struct shard_pair *pair)
 {
     const struct group_set *s = split->all->set;
-    uint64_t credit = window_slices(split) > 1 ? pair->ingested_bytes + window_bytes(split) : 0;
+    uint64_t credit = pair->ingested_bytes + window_bytes(split);
 
     while (due_ms_of(split, pair) <= s->now_ms) {
         const struct shard_step step = {
@@ -179,7 +181,7 @@ static uint64_t request_pages(struct shard_split *split, struct shard_pair *pair
             return s->now_ms + group_retry_ms(s);
         pair->requested++;
         pair->lock = split->lock;
-        token_bucket_take(&split->bandwidth, unread_bytes(split, 0), rate_of(s),
+        token_bucket_take(&split->bandwidth, unread_bytes(split, 0), shard_source_rate(s),
                           group_retry_ms(s) * UINT64_C(1000), s->now_ms * 1000);
         /* The pair keeps this turn. If the others could take it, its shards would abandon the copy. */
         pair->due_ms = token_bucket_due_us(&split->bandwidth) / 1000;
@@ -209,7 +211,7 @@ static void start_again(struct shard_split *split, struct shard_pair *pair)
 {
     split->setbacks += pair->ingested > 0;
     token_bucket_refund(&split->bandwidth, (pair->requested - pair->read) * unread_bytes(split, 0),
-                        rate_of(split->all->set));
+                        shard_source_rate(split->all->set));
     forget(pair);
     pair->due_ms = split->all->set->now_ms + group_retry_ms(split->all->set);
 }
@@ -247,7 +249,7 @@ static bool on_page(struct shard_split *split, struct shard_pair *pair, struct s
     bool is_full = rest.len + info.read_bytes >= GROUP_COPY_PAGE_MOST;
 
     token_bucket_refund(&split->bandwidth, unread_bytes(split, is_full ? 0 : info.read_bytes),
-                        rate_of(split->all->set));
+                        shard_source_rate(split->all->set));
     if (info.shard_bits >= split->bits)
         enter(pair, PAIR_SKIPPED);
     else if (info.complete)

@@ -17,8 +17,8 @@
  *   COMMIT    a bit for each prepared shard, the intent
  *   AWAIT     for each key, its id(16) and a revision(8)   the id of one that is ready
  *   STATUS                                                 struct shard_status
- *   PAGE                                                   struct shard_page_info, the records of a page
- *   INGEST    those records                                struct shard_ingest_info
+ *   PAGE                                                   struct shard_page_info, the records and the batch of a page
+ *   INGEST    that page                                    struct shard_ingest_info
  *
  * Only COMMIT is sent as a write. Every other step may be executed twice, and a PAGE is then lost. */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_REQUEST_H

@@ -82,13 +82,14 @@ static void send_page(struct group_batch *b, struct data_txn *txn, uint64_t cred
                       struct shard_page_info *info, struct resp_out *reply)
 {
     struct shard_source *source = b->lead->shard->source;
-    struct group_page page = {0};
+    struct group_page page = {.wants_batch = shard_source_sends_batches(b->set)};
 
     source->heard_ms = b->set->now_ms;
     txn->installs = true; /* a row that clients could write must also move */
     if (credit == 0 || source->sent_bytes < credit)
-        group_copy_page(&source->copy, txn,
-                        shard_source_page_bytes(b->set, b->replica->database, credit != 0), &page);
+        group_copy_page(&source->copy, txn, shard_source_page_bytes(b->set), &page);
+    data_split_join_page(txn, &page.records, buf_slice(&page.batch));
+    buf_free(&page.batch);
     if (!group_cold_end_copy(b)) {
         buf_free(&page.records);
         return;

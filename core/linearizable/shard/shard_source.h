@@ -6,14 +6,16 @@
  * copy. The answer is then SHARD_LOST, and the driver starts a new run with an empty copy.
  *
  * The driver requests pages before it knows their sizes. So the `rows` of a PAGE are a credit: once the run's pages have so many
- * bytes of records, the page is empty. A driver that requests one page at a time sends 0.
+ * bytes, the page is empty. 0 is no limit.
  *
  * The source's state is in its leader's memory. The new shard's is in its rows (core/linearizable/data/data_split.h). */
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_SOURCE_H
 #define CLOCKWISE_CORE_SHARD_SHARD_SOURCE_H
 
+#include "base/number.h"
 #include "core/linearizable/group/set/group_set_impl.h"
 #include "core/linearizable/shard/shard_request.h"
+#include "core/protocol.h"
 
 /*   IDLE ──PAGE 0──► SCANNING ──a complete page──► FOLLOWING
  *     ▲                 │                              │
@@ -32,12 +34,25 @@ static inline uint32_t shard_source_of(uint32_t shard)
     return shard ^ 1u << (31 - __builtin_clz(shard));
 }
 
-/* The bytes of rows that a page reads. A single page in flight must make up for the distance. */
-static inline size_t shard_source_page_bytes(const struct group_set *s, uint32_t database,
-                                             bool has_credit)
+static inline uint64_t shard_source_rate(const struct group_set *s)
 {
-    return (size_t)s->options.slice_bytes *
-           (has_credit || !group_is_distant(s->view, database) ? 1 : 16);
+    return s->options.settings != NULL ? s->options.settings->split_bandwidth : 0;
+}
+
+static inline bool shard_source_sends_batches(const struct group_set *s)
+{
+    return ring_protocol(s->view) >= PROTOCOL_ROW_BATCHES;
+}
+
+/* The plain bytes of rows that a page reads. Nobody decompresses a batch, so it can be long. But split_bandwidth must allow several
+ * pages a second. */
+static inline size_t shard_source_page_bytes(const struct group_set *s)
+{
+    uint64_t slice = s->options.slice_bytes, rate = shard_source_rate(s);
+
+    if (!shard_source_sends_batches(s))
+        return slice;
+    return clamp_u64(rate != 0 ? rate / 8 : UINT64_MAX, slice, 12 * slice);
 }
 
 /* shard_source.c: the step PAGE. */

@@ -41,7 +41,7 @@ void __wrap_group_copy_page(struct group_copy *copy, struct data_txn *txn, size_
                             struct group_page *page)
 {
     __real_group_copy_page(copy, txn, pace.page_bytes != 0 ? pace.page_bytes : bytes, page);
-    if (pace.lost_pages > 0 && buf_len(&page->records) > 0 && chance(15)) {
+    if (pace.lost_pages > 0 && buf_len(&page->records) + buf_len(&page->batch) > 0 && chance(15)) {
         pace.lost_pages--;
         world.running->loses_answer = true;
     }
