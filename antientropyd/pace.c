@@ -93,5 +93,7 @@ void pace_tick(struct antientropyd *a, uint64_t now_us)
     if (pace_step(&a->pace, delay_us, speed >= REST_RATE ? speed : 0, LEAST_RATE))
         counter_add(a->counters, CTR_repair_yields, 1);
     a->copies->rate = a->pace.rate;
+    counter_set(a->counters, CTR_copy_rate_limit, a->pace.rate);
+    counter_set(a->counters, CTR_copy_throttle_bytes, bytes);
     *s = (struct pace_sample){.since_us = now_us, .bytes_before = bytes};
 }

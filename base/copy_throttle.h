@@ -17,6 +17,9 @@
 /* Smaller steps are added up first. So a copy's control messages do not wait behind the rows of others. */
 #define COPY_THROTTLE_STEP_BYTES 65536u
 
+/* With this LIB-NAME of CLIENT SETINFO, a tool says that its ordinary commands are a copy. */
+#define COPY_THROTTLE_LIBRARY "clockwise-copy"
+
 /* The node's part. All zero: no limit. */
 struct copy_budget {
     _Atomic uint64_t rate;     /* bytes per second; 0: no limit */

@@ -1,4 +1,4 @@
-/* The board: the only shared memory that all workers of a node write. Each word on it stands for a
+/* The board: the only shared memory that all workers of a node write. Most words stand for a
  * question that a worker would otherwise have to ask of every other worker in every iteration of its loop.
  *
  * A word is changed by one atomic instruction, so a worker that dies leaves nothing half done. Most words

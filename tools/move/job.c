@@ -100,6 +100,7 @@ static bool connect_both(struct job *job)
 {
     struct copy *c = &job->copy;
 
+    c->source.copies = c->target.copies = true;
     if ((job->path == NULL && !succeeded(job, &c->source, open_server(job, &c->source))) ||
         (c->output == NULL && !succeeded(job, &c->target, open_server(job, &c->target))))
         return false;

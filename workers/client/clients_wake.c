@@ -26,7 +26,7 @@ void clients_answer(struct clients *c, struct pending *p, uint32_t part,
     struct conn *conn = p->conn;
 
     if (conn != NULL && conn->copies)
-        copy_throttle_charge(&conn->throttle, answer->object.len, c->engine->now_us);
+        conn_charge_copy(conn, answer->object.len);
     else if (p->read || p->write)
         c->engine->answered(c->engine->arg, p->write, c->engine->now_us - p->started_us);
     c->answered = true;

@@ -261,7 +261,8 @@ struct conn {
     struct tracking_client tracking;
     bool sentinel_listener; /* it has subscribed to one of Sentinel's events */
     bool asked_sentinel;    /* it has asked for a master */
-    bool copies; /* a tool copies data: the throttle applies, and its latency does not count */
+    bool copies;    /* a tool copies data: the throttle applies, and its latency does not count */
+    bool reads_log; /* its last command did, and must keep up with the writers */
     struct copy_throttle throttle;
     bool is_application;    /* it has done what no Sentinel offers */
     struct resp_out pushes; /* messages that wait until EXEC has written its whole reply */
@@ -421,6 +422,12 @@ bool conn_cancel_wait(struct conn *conn, enum blocking_end end);
 
 /* Fill in `peer` and `unix_socket`. */
 void conn_name_peer(struct conn *conn);
+
+static inline void conn_charge_copy(struct conn *conn, size_t bytes)
+{
+    if (conn->copies && !conn->reads_log)
+        copy_throttle_charge(&conn->throttle, bytes, conn->clients->engine->now_us);
+}
 
 static inline bool database_is_linearizable(const struct conn *conn)
 {

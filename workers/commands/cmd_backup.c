@@ -354,6 +354,7 @@ static enum call_result request_page(struct call *call, enum backup_request requ
 enum call_result cmd_cw_backup(struct call *call)
 {
     call->conn->copies = true;
+    call->conn->reads_log = call_is(call, first_for_leader(call), "read");
     if (!cluster_is_ready(call))
         return CALL_DONE;
     if (call->argc == 2 && call_is(call, 1, "info"))

@@ -42,6 +42,7 @@ enum call_result cmd_client_setinfo(struct call *call)
                            call->argv[2].data, CONN_NAME - 1);
     snprintf(name ? conn->lib_name : conn->lib_version, CONN_NAME, "%.*s", (int)value.len,
              value.data);
+    conn->copies |= strcmp(conn->lib_name, COPY_THROTTLE_LIBRARY) == 0;
     return cmd_ok(call);
 }
 

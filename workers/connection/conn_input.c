@@ -186,8 +186,7 @@ static size_t run_commands(struct conn *conn, uint8_t *data, size_t len, size_t 
         else if (conn_output_high(conn))
             conn_stall(conn, CONN_OUTPUT);
     }
-    if (conn->copies)
-        copy_throttle_charge(&conn->throttle, at, c->engine->now_us);
+    conn_charge_copy(conn, at);
     /* A slow reader must not keep a batch's memory. */
     if (conn->batch != NULL && conn->stall != CONN_BATCH)
         read_batch_end(conn);

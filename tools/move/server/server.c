@@ -2,6 +2,7 @@
 #include "tools/move/server/server.h"
 
 #include "base/clock.h"
+#include "base/copy_throttle.h"
 #include "base/err.h"
 #include "base/log.h"
 
@@ -19,10 +20,21 @@ int server_fail(struct server *s, int rc, const char *format, ...)
     return rc;
 }
 
+/* A gate says the same. A refusal does no harm. */
+static int announce_copy(const struct server *s, struct pipeline *p)
+{
+    const struct reply *reply;
+
+    return s->copies && s->clockwise && s->gate == NULL
+               ? pipeline_call(p, &reply, "CLIENT", "SETINFO", "LIB-NAME", COPY_THROTTLE_LIBRARY,
+                               NULL)
+               : 0;
+}
+
 static int enter_gate(struct server *s, struct pipeline *p)
 {
     char why[RESP_WHY];
-    int rc = s->gate != NULL ? gate_call(p, s->gate, "ENTER", NULL) : 0;
+    int rc = s->gate != NULL ? gate_call(p, s->gate, "ENTER", NULL) : announce_copy(s, p);
 
     if (rc == 0 || p->error != 0)
         return rc;
@@ -161,6 +173,7 @@ void server_open_lazily(struct server *s)
                          .match = s->match,
                          .nodes = s->nodes,
                          .gate = s->gate,
+                         .copies = s->copies,
                          .opened = true};
     pipeline_init(&s->pipe, &s->conf);
     pipeline_init(&s->lookup, &s->conf);
@@ -176,6 +189,8 @@ static int try_open(struct server *s)
         rc = wait_until_loaded(s);
     if (rc == 0)
         rc = probe_server(s);
+    if (rc == 0)
+        rc = announce_copy(s, &s->pipe);
     s->pipe.revive = revive;
     s->pipe.revive_arg = s;
     return rc;

@@ -46,6 +46,7 @@ struct server {
     const char *match;               /* the pattern of the keys to copy, or NULL */
     struct server_nodes *nodes;      /* in place of conf's address, or NULL */
     const struct gate_request *gate; /* which each connection enters, or NULL */
+    bool copies; /* a Clockwise node may throttle these connections for its clients */
 
     /* Each connects again when it must. `lookup` first connects when it is used. */
     struct pipeline pipe;
