@@ -8,6 +8,7 @@
  *   - a vnode that lost a write of which others can have heard has a new id, and keeps it from then on;
  *   - the same after a second power cut during the recovery from the first.
  *
+ * The workload appends row batches, whose keys it also writes before, during and after the append.
  * While it writes, the workload splits the Merkle leaves once and compacts its vnodes now and then, both in small steps.
  * Of four workloads one keeps B-trees,
  * one converts them to sorted runs at once, and two convert them row by row. Of these two, one also writes collection
@@ -27,12 +28,15 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/number.h"
 #include "core/available/object/object.h"
 #include "core/protocol.h"
+#include "store/append.h"
 #include "store/fs/data_loss.h"
 #include "store/fs/file.h"
 #include "store/pages.h"
 #include "store/row/merkle_leaf.h"
+#include "store/runs/packed_plan.h"
 #include "store/store.h"
 #include "tests/crash/commit_rig.h"
 #include "tests/crash/recorder.h"
@@ -47,7 +51,10 @@
 enum {
     Q_BITS = 1,
     PARTITIONS = 1 << Q_BITS,
-    KEYS = 60,
+    HOT_KEYS = 60,
+    APPEND_KEYS = 12, /* of each append, which follow the hot ones */
+    APPENDS = 8,
+    KEYS = HOT_KEYS + APPENDS * APPEND_KEYS,
     HINTS = 20,
     PAGED_KEYS = 15,
     REUSED_PAGES = 3,
@@ -195,32 +202,47 @@ static void set_page(struct store *s, const struct position *pos, uint64_t numbe
 
 static uint64_t version_of(struct store *s, uint32_t n);
 
-static uint64_t put(struct store *s, struct rand *r, uint32_t n, uint64_t version)
+static struct position key_position(uint32_t n)
+{
+    char text[16];
+
+    return position_of(key_text(n, text));
+}
+
+/* Valid until the next call. */
+static struct slice issue(struct rand *r, uint32_t n, uint64_t version, struct dot dot)
 {
     static uint8_t value[18000];
     static struct buf object;
     struct object empty;
     char text[16];
-    struct slice key = key_text(n, text);
-    struct position pos = position_of(key);
-    uint32_t partition = position_partition(&pos, Q_BITS);
-    uint64_t lsn;
-    int err;
-    struct object_write w = {.time = version << 16, .sibling_limit = LIMIT_SIBLINGS};
+    struct object_write w = {.dot = dot, .time = version, .sibling_limit = LIMIT_SIBLINGS};
 
-    while (store_next_dot(s, partition, &w.dot) == -ERR_BUSY)
-        turn(s);
-    note(DOT, partition, w.dot.n, w.dot.vnode);
     w.value = slice_of(value, rand_chance(r, 50000)
                                   ? 3000 + rand_below(r, version % 3 == 0 ? 15000 : 3000)
                                   : 8 + rand_below(r, 400));
     memcpy(value, &version, sizeof version);
     for (size_t i = sizeof version; i < w.value.len; i++)
         value[i] = value_byte(version, i);
-    object_empty(&empty, key);
+    object_empty(&empty, key_text(n, text));
     buf_clear(&object);
     ASSERT(object_put(&empty, &w, &object, NULL) == 0);
     note(ISSUED, n, version, 0);
+    return buf_slice(&object);
+}
+
+static uint64_t put(struct store *s, struct rand *r, uint32_t n, uint64_t version)
+{
+    struct position pos = key_position(n);
+    uint32_t partition = position_partition(&pos, Q_BITS);
+    struct dot dot;
+    uint64_t lsn;
+    int err;
+
+    while (store_next_dot(s, partition, &dot) == -ERR_BUSY)
+        turn(s);
+    note(DOT, partition, dot.n, dot.vnode);
+    struct slice object = issue(r, n, version, dot);
     bool is_paged = has_pages && n < PAGED_KEYS;
     uint64_t old = is_paged ? version_of(s, n) : 0;
 
@@ -228,8 +250,7 @@ static uint64_t put(struct store *s, struct rand *r, uint32_t n, uint64_t versio
         set_page(s, &pos, own_page(version), true);
         set_page(s, &pos, reused_page(version), true);
     }
-    while ((err = store_put(s, partition, &pos, slice_of(buf_head(&object), buf_len(&object)),
-                            false, &lsn)) == -ERR_BUSY) {
+    while ((err = store_put(s, partition, &pos, object, false, &lsn)) == -ERR_BUSY) {
         store_kick(s);
         turn(s);
     }
@@ -266,7 +287,7 @@ static void write_group(struct store *s, struct rand *r, uint64_t *version)
     uint32_t hinted = (uint32_t)rand_below(r, HINTS);
 
     for (uint32_t i = 0; i < count; i++) {
-        keys[i] = (uint32_t)rand_below(r, KEYS);
+        keys[i] = (uint32_t)rand_below(r, HOT_KEYS);
         lsn = put(s, r, keys[i], first + i);
     }
     *version += count;
@@ -295,6 +316,84 @@ static void write_group(struct store *s, struct rand *r, uint64_t *version)
         note(ACKED, keys[i], first + i, 0);
     if (hint)
         note(HINT_ACKED, hinted, first, 0);
+}
+
+struct append_batch {
+    uint32_t keys[APPEND_KEYS], count;
+    uint64_t version;
+    bool is_done;
+};
+
+static uint64_t appended_rows;
+
+static void on_appended(void *arg, const struct store_appended *result)
+{
+    struct append_batch *b = arg;
+
+    ASSERT(result->error == 0);
+    for (uint32_t i = 0; i < b->count; i++)
+        if (!result->left_out[i]) {
+            note(HANDED, b->keys[i], b->version, 0);
+            note(ACKED, b->keys[i], b->version, 0);
+            appended_rows++;
+        }
+    b->is_done = true;
+}
+
+static int compare_keys(const void *a, const void *b)
+{
+    struct position x = key_position(*(const uint32_t *)a), y = key_position(*(const uint32_t *)b);
+
+    return position_compare(&x, &y);
+}
+
+static void submit_batch(struct store *s, struct rand *r, uint32_t partition,
+                         struct append_batch *b)
+{
+    static struct buf batch, scratch;
+    struct row_batch_writer w;
+
+    qsort(b->keys, b->count, sizeof *b->keys, compare_keys);
+    buf_clear(&batch);
+    row_batch_begin(&w, &batch);
+    for (uint32_t i = 0; i < b->count; i++) {
+        struct position pos = key_position(b->keys[i]);
+        struct slice object = issue(r, b->keys[i], b->version, (struct dot){7, b->version});
+        struct stored_value value =
+            packed_plan_store(&(struct packed_history){0}, object, 0, &scratch);
+
+        row_batch_add(&w, slice_of(pos.b, sizeof pos.b), &value);
+    }
+    ASSERT(row_batch_end(&w) == 0);
+    ASSERT(store_append(s, partition, buf_slice(&batch), b->version % 2 * KEYS, on_appended, b) ==
+           0);
+}
+
+/* The batches are older than all writes of their keys, so an append that replaces a row shows. */
+static void append_under_writes(struct store *s, struct rand *r, uint32_t first, uint64_t *version)
+{
+    struct append_batch batches[PARTITIONS] = {{.version = *version}, {.version = *version}};
+    uint64_t lsn = 0;
+
+    for (uint32_t n = first; n < first + APPEND_KEYS; n++) {
+        struct position pos = key_position(n);
+        struct append_batch *b = &batches[position_partition(&pos, Q_BITS)];
+
+        b->keys[b->count++] = n;
+    }
+    for (uint32_t i = 0; i < 4; i++) { /* before, before, during and after */
+        for (uint32_t p = 0; i == 2 && p < PARTITIONS; p++)
+            submit_batch(s, r, p, &batches[p]);
+        for (uint32_t p = 0; i == 3 && p < PARTITIONS; p++)
+            while (!batches[p].is_done && usleep(50) == 0)
+                turn(s);
+        lsn = put(s, r, first + i, *version + 1);
+        wait_for(s, lsn);
+        note(ACKED, first + i, *version + 1, 0);
+        if (i == 0 && rand_chance(r, 500000))
+            flush(s);
+    }
+    *version += 2;
 }
 
 static uint64_t compactions;
@@ -342,7 +441,7 @@ static void run_workload(const char *dir, struct rand *r)
     uint64_t version = 1;
     struct store *s;
 
-    event_count = 0;
+    event_count = appended_rows = 0;
     recorder_begin(dir);
     commit_rig_start(&commit, dir, 1, 96 << 10);
     s = open_store(dir, "live");
@@ -352,6 +451,9 @@ static void run_workload(const char *dir, struct rand *r)
         commit_rig_crowd(&commit, step % 100 < 60);
         if (step == STEPS / 2)
             commit_rig_restart(&commit);
+        if (step % (STEPS / APPENDS + 1) == 0)
+            append_under_writes(
+                s, r, HOT_KEYS + (uint32_t)step / (STEPS / APPENDS + 1) * APPEND_KEYS, &version);
         write_group(s, r, &version);
         if (rand_chance(r, 40000))
             flush(s);
@@ -368,7 +470,7 @@ static void run_workload(const char *dir, struct rand *r)
     flush(s);
     store_stats(s, &stats);
     ASSERT((stats.runs > 0) == has_runs);
-    ASSERT(has_split_leaves(s));
+    ASSERT(has_split_leaves(s) && appended_rows > 0);
     close_counting(s);
     ASSERT(has_runs || commit.conf.area->syncs == 0);
     commit_rig_stop(&commit);
@@ -390,13 +492,13 @@ static void bounds_at(struct bounds *b, size_t moment)
 
         switch (e->kind) {
         case ISSUED:
-            b->issued[e->key] = e->version;
+            b->issued[e->key] = max_u64(b->issued[e->key], e->version);
             break;
         case HANDED:
             b->handed[e->key] = e->version;
             break;
         case ACKED:
-            b->acked[e->key] = e->version;
+            b->acked[e->key] = max_u64(b->acked[e->key], e->version);
             break;
         case HINT_ISSUED:
             b->hint_issued[e->key] = e->version;
