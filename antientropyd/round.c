@@ -426,8 +426,9 @@ void round_ended(struct antientropyd *a, uint32_t partition, const struct node_i
     p->busy = false;
     if (agreed) {
         p->failures = p->refusals = 0;
-        p->due_us =
-            is_in_need(a, partition, peer) ? now + AGAIN_US : next_turn_us(a, partition, peer, now);
+        p->due_us = round_lacks(a, partition, peer)  ? now + BUSY_US
+                    : is_in_need(a, partition, peer) ? now + AGAIN_US
+                                                     : next_turn_us(a, partition, peer, now);
     } else if (error == -ERR_BUSY) {
         p->refusals += asked && p->refusals < REFUSALS;
         uint32_t times = p->refusals < BUSY_DOUBLINGS ? p->refusals : BUSY_DOUBLINGS;
