@@ -4,6 +4,7 @@
 #include "antientropyd/antientropyd.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "base/row_batch.h"
 
 static bool is_receiving(const struct antientropyd *a, uint32_t p)
 {
@@ -14,11 +15,20 @@ static bool is_receiving(const struct antientropyd *a, uint32_t p)
             (a->view.phase[p] == RING_MOVING && change_needs_ms(a, p) != 0));
 }
 
+/* Sizes count uncompressed bytes. */
+static size_t plain_bytes(struct slice batch)
+{
+    struct row_batch rows;
+
+    return row_batch_open(&rows, batch) == 0 ? rows.plain_bytes : 0;
+}
+
 void incoming_note_message(const struct session *s, const struct repair *m)
 {
     struct incoming *in = &s->owner->vnodes.info[s->partition].incoming;
     size_t bytes = m->kind == REPAIR_PULLED ? m->u.PULLED.objects.len
                    : m->kind == REPAIR_PUSH ? m->u.PUSH.objects.len
+                   : m->kind == REPAIR_ROWS ? plain_bytes(m->u.ROWS.batch)
                                             : 0;
 
     if (!is_receiving(s->owner, s->partition))

@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
+#include "base/row_batch.h"
 #include "core/available/antientropy/purge_guard.h"
 
 #include <inttypes.h>
@@ -15,6 +16,7 @@
 enum {
     SILENT_US = 60000000, /* until an exchange is given up */
     FRESH_MS = 3000,      /* writes that a tree may lack when it is compared are no older */
+    EARLY_US = 1000,      /* until the wall clock has passed the start of a need */
     AGAIN_US = 10000,     /* between looks whether a vnode has been written back, */
     WAIT_US = 1000000,    /* ... until whoever waits for that is refused */
 };
@@ -78,61 +80,6 @@ static int host_ask(void *arg, const struct repair *m)
     return local_ask(s->owner->local, s->partition, &copy, on_worker, s);
 }
 
-static int with_snapshot(struct session *s, struct snapshot **out)
-{
-    return vnodes_snapshot(&s->owner->vnodes, s->partition, clock_mono_us(), out);
-}
-
-static int host_leaves(void *arg, uint32_t partition, const uint64_t **leaves, unsigned *leaf_bits)
-{
-    struct session *s = arg;
-    struct snapshot *snapshot;
-
-    if (s->overlay.count > 0) {
-        *leaves = s->overlay.leaves;
-        *leaf_bits = s->overlay.leaf_bits;
-        return 0;
-    }
-    int rc = with_snapshot(s, &snapshot);
-
-    if (rc != 0)
-        return rc;
-    rc = snapshot_leaves(snapshot, leaves, leaf_bits);
-    if (rc == -ERR_CORRUPT)
-        verify_report(s->owner, partition, snapshot_bad(snapshot), REPAIR_BAD_LEAF);
-    return rc;
-}
-
-static int host_rows(void *arg, uint32_t partition, const struct position *first,
-                     const struct position *last, uint32_t max, struct exchange_entry *out)
-{
-    struct session *s = arg;
-    struct snapshot *snapshot;
-    int rc = with_snapshot(s, &snapshot);
-
-    if (rc != 0)
-        return rc;
-    rc = snapshot_rows(snapshot, &s->overlay, first, last, max, clock_wall_ms(), out);
-    if (rc == -ERR_CORRUPT)
-        verify_report(s->owner, partition, snapshot_bad(snapshot), REPAIR_BAD_ROW);
-    return rc;
-}
-
-static int host_objects(void *arg, uint32_t partition, struct position *cursor,
-                        const struct position *last, uint32_t max_bytes, struct buf *out)
-{
-    struct session *s = arg;
-    struct snapshot *snapshot;
-    int rc = with_snapshot(s, &snapshot);
-
-    if (rc != 0)
-        return rc;
-    rc = snapshot_objects(snapshot, &s->overlay, cursor, last, max_bytes, out);
-    if (rc == -ERR_CORRUPT)
-        verify_report(s->owner, partition, snapshot_bad(snapshot), REPAIR_BAD_ROW);
-    return rc;
-}
-
 /* ---- slots ---- */
 
 static int first_slot(bool remote)
@@ -180,13 +127,9 @@ static struct session *take_slot(struct antientropyd *a, bool ours, bool remote)
     if (s == NULL || running >= (ours ? most : 2 * most))
         return NULL;
     if (s->memory == NULL) {
-        struct exchange_host host = {.arg = s,
-                                     .send = host_send,
-                                     .ask = host_ask,
-                                     .leaves = host_leaves,
-                                     .rows = host_rows,
-                                     .objects = host_objects};
+        struct exchange_host host = {.arg = s, .send = host_send, .ask = host_ask};
 
+        session_rows_bind(&host);
         s->memory = aligned_alloc(64, (exchange_size() + 63) & ~(size_t)63);
         if (s->memory == NULL)
             return NULL;
@@ -407,6 +350,7 @@ static void fill_side(struct session *s)
         .vnode = v->vnode,
         .flags = v->standing == STANDING_WHOLE ? EXCHANGE_WHOLE : 0,
         .root = v->root,
+        .rows = v->keys + v->tombstones,
         .horizon_ms = horizon_believed(v->horizon, horizon_late_after(a->conf.limits.hint_age_ms),
                                        s->asked_ms),
         .now_ms = s->asked_ms,
@@ -503,7 +447,8 @@ static void lay_over(struct session *s, struct slice buffered)
     if (buffered.len == 0)
         return;
     cpu_give_way();
-    if (overlay_fill(&s->overlay, buffered) != 0 || with_snapshot(s, &snapshot) != 0 ||
+    if (overlay_fill(&s->overlay, buffered) != 0 ||
+        vnodes_snapshot(&s->owner->vnodes, s->partition, clock_mono_us(), &snapshot) != 0 ||
         snapshot_lay_over(snapshot, &s->overlay) != 0) {
         overlay_clear(&s->overlay);
         return;
@@ -652,7 +597,8 @@ static void on_state(void *arg, const struct repair *answer)
         behind = true;
     }
     if (behind ? makes_wait(s) : is_too_early(s)) {
-        loop_arm(a->loop, &s->again, loop_now_us(a->loop) + AGAIN_US, on_again, s);
+        loop_arm(a->loop, &s->again, loop_now_us(a->loop) + (behind ? AGAIN_US : EARLY_US),
+                 on_again, s);
         return;
     }
     if (behind || !is_worth_it(s)) {
@@ -757,22 +703,27 @@ static int serve(struct antientropyd *a, struct peer *p, const struct repair_OPE
     return 0;
 }
 
-/* The exchanges with far peers share a window, which takes at most half a second of the bandwidth. */
-static uint64_t window_of(const struct session *s)
+/* The exchanges share a window, which takes at most half a second of the bandwidth. With a near peer it bounds only row batches. */
+static void set_window(const struct session *s)
 {
     const struct antientropyd *a = s->owner;
     uint64_t bandwidth =
         s->remote ? datacenters_bandwidth(a) : a->conf.limits.repair_bandwidth_bytes;
     uint64_t sharers = 1;
 
-    if (!peer_is_far(s->peer))
-        return 0;
     for (int i = first_slot(s->remote); i < end_of_slots(s->remote); i++) {
         const struct session *other = &a->sessions[i];
 
         sharers += other != s && other->state == SESSION_RUNNING && other->ours == s->ours;
     }
-    return min_u64(EXCHANGE_WIDE_BATCH, bandwidth / 2) / sharers;
+    const uint64_t window = min_u64(EXCHANGE_WIDE_BATCH, bandwidth / 2) / sharers;
+    const bool is_far = peer_is_far(s->peer);
+
+    exchange_set_window(s->exchange, is_far ? window : 0);
+    if (ring_protocol(&a->view) >= PROTOCOL_ROW_BATCHES)
+        exchange_set_copy_bytes(
+            s->exchange, (uint32_t)clamp_u64(window, EXCHANGE_BATCH,
+                                             is_far ? EXCHANGE_WIDE_BATCH : ROW_BATCH_BYTES));
 }
 
 int session_message(void *arg, struct peer *p, const struct repair *m)
@@ -790,10 +741,11 @@ int session_message(void *arg, struct peer *p, const struct repair *m)
             continue;
         s->heard_us = clock_mono_us();
         count_message(s);
-        if (exchange_waits_for_worker(s->exchange) && m->kind != REPAIR_CLOSE)
+        if (exchange_waits_for_worker(s->exchange) && m->kind != REPAIR_CLOSE &&
+            m->kind != REPAIR_ROWS)
             return -ERR_FORMAT;
         incoming_note_message(s, m);
-        exchange_set_window(s->exchange, window_of(s));
+        set_window(s);
         int rc = exchange_receive(s->exchange, m);
 
         if (m->kind == REPAIR_OPENED)

@@ -47,6 +47,9 @@ struct session {
     struct overlay overlay;
 };
 
+/* Set the host's functions that read the vnode. Their argument is a session. */
+void session_rows_bind(struct exchange_host *host);
+
 /* Begin to compare a partition with a member. -ERR_AGAIN: it is being compared already; -ERR_BUSY: as many as may be are under way;
  * -ERR_UNAVAILABLE: the peer cannot be called, or the worker is away. */
 int session_begin(struct antientropyd *a, uint32_t partition, uint16_t member);

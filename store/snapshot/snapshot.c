@@ -6,6 +6,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "base/row_batch.h"
 #include "core/available/object/horizon.h"
 #include "store/fs/file.h"
 #include "store/fs/suspect.h"
@@ -300,13 +301,13 @@ static void end_move(struct walk *w, int err)
 }
 
 static void walk_from(struct walk *w, struct snapshot *s, const struct overlay *over,
-                      const struct position *first, const struct position *last)
+                      const struct position *first, const struct position *last, bool copies)
 {
     *w = (struct walk){.snapshot = s,
                        .last = last,
                        .over = over,
                        .at = over != NULL ? overlay_seek(over, first) : 0,
-                       .rows.table = mixed_table_of(s->env, LMDB_DATA)};
+                       .rows = {.table = mixed_table_of(s->env, LMDB_DATA), .copies = copies}};
     if (position_compare(first, &s->scanned_from) < 0 ||
         position_compare(first, &s->scanned_to) > 0)
         s->scanned_bytes = 0;
@@ -374,7 +375,7 @@ int snapshot_rows(struct snapshot *s, const struct overlay *over, const struct p
 
     begin(s);
     lmdb_reader_skip_values(s->env, SUMMARY_ROW_ABOVE);
-    walk_from(&w, s, over, first, last);
+    walk_from(&w, s, over, first, last, false);
     while (count < max && (rc = walk_next(&w, &pos, &bucket)) == 1) {
         rc = w.is_of_file && bucket.len > SUMMARY_ROW_ABOVE
                  ? weigh_skipped(&w, now_ms, &out[count])
@@ -410,6 +411,54 @@ static int copy_row(struct snapshot *s, const struct position *pos, struct slice
     return rc;
 }
 
+/* The row that walk_next() has returned. Sorted runs verify their own rows. */
+static int stored_row(struct walk *w, const struct position *pos, struct slice bucket,
+                      struct stored_value *value)
+{
+    struct snapshot *s = w->snapshot;
+
+    if (w->is_of_file && w->rows.in_runs) {
+        int err = mixed_table_stored(&w->rows, value);
+
+        read_further(s, err == 0 ? value->bytes.len : 0);
+        return err;
+    }
+    *value = stored_value_plain(bucket);
+    return weigh(s, pos, bucket, 0, &(struct exchange_entry){0});
+}
+
+int snapshot_batch(struct snapshot *s, const struct overlay *over, const struct position *first,
+                   const struct position *last, uint32_t max_bytes, struct buf *out)
+{
+    struct row_batch_writer batch;
+    struct stored_value value;
+    uint64_t plain_bytes = 0;
+    struct position pos;
+    struct slice bucket;
+    struct walk w;
+    int rc;
+
+    begin(s);
+    row_batch_begin(&batch, out);
+    walk_from(&w, s, over, first, last, true);
+    while ((rc = walk_next(&w, &pos, &bucket)) == 1 &&
+           (batch.rows == 0 || row_batch_len(&batch) < max_bytes)) {
+        int err = stored_row(&w, &pos, bucket, &value);
+
+        rc = err != 0 ? err : batch.error != 0 ? batch.error : 1;
+        if (rc < 0 || ((plain_bytes += POSITION_BYTES + value.plain_len) > EXCHANGE_WIDE_BATCH &&
+                       batch.rows > 0))
+            break;
+        row_batch_add(&batch, slice_of(pos.b, sizeof pos.b), &value);
+    }
+    end(s);
+    int err = row_batch_end(&batch);
+
+    if (rc == -ERR_CORRUPT && w.found == 1)
+        s->bad = w.pos;
+    return rc < 0 ? rc : err != 0 ? err : rc == 0;
+}
+
 /* The position after this one; the last of all stays. */
 static void step_position(struct position *pos)
 {
@@ -426,7 +475,7 @@ int snapshot_objects(struct snapshot *s, const struct overlay *over, struct posi
     struct walk w;
 
     begin(s);
-    walk_from(&w, s, over, cursor, last);
+    walk_from(&w, s, over, cursor, last, false);
     while (buf_len(out) < max_bytes && (rc = walk_next(&w, &pos, &bucket)) == 1) {
         rc = copy_row(s, &pos, bucket, out);
         if (rc < 0)

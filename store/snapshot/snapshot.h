@@ -29,13 +29,15 @@ int snapshot_leaves(struct snapshot *s, const uint64_t **leaves, unsigned *leaf_
  * position with another key; -ERR_CORRUPT, -ERR_NOMEM. */
 int snapshot_lay_over(struct snapshot *s, struct overlay *o);
 
-/* As struct exchange_host's rows and objects; rows of the overlay (or NULL) hide those of the file.
+/* As struct exchange_host's rows, objects and batch; rows of the overlay (or NULL) hide those of the file.
  * -ERR_CORRUPT: the row at snapshot_bad() is damaged. */
 int snapshot_rows(struct snapshot *s, const struct overlay *over, const struct position *first,
                   const struct position *last, uint32_t max, uint64_t now_ms,
                   struct exchange_entry *out);
 int snapshot_objects(struct snapshot *s, const struct overlay *over, struct position *cursor,
                      const struct position *last, uint32_t max_bytes, struct buf *out);
+int snapshot_batch(struct snapshot *s, const struct overlay *over, const struct position *first,
+                   const struct position *last, uint32_t max_bytes, struct buf *out);
 const struct position *snapshot_bad(const struct snapshot *s);
 
 /* What the check of one leaf has found. */

@@ -50,6 +50,8 @@ HORIZON_SKIPS_PEER 20@41 --repair : node .* purges a delete that node .* does no
 LATE_IS_PURGED 20@41 --repair : node .* purges a delete that node .* does not know
 HORIZON_SURVIVES 6 --repair : answers a read without what others have
 DEAD_COMES_BACK 6 --repair : keeps a tombstone|has come back after it was deleted and purged
+APPEND_OVERWRITES 100 --strings --repair : node .* agrees with node .*, which does not have what it has
+LEFT_OUT_FORGOTTEN 6 --repair : node .* agrees with node .*(as of a time when that had more|which does not have what it has)
 AGREED_WITH_SKIPPED 6 --repair : node .* agrees with node .*, which does not have what it has
 AGREED_BEFORE_DURABLE 6 --repair : node .* says that it has what anti-entropy brought, and has not
 NO_SECOND_LOOK 40 --repair : anti-entropy brings node .* from node .* what it has had for long
@@ -141,6 +143,7 @@ LATE_UPDATE_IS_DEAD 6 --scene late-update : an object claims to have seen write 
 SCORE_RULE_IGNORED 100 : has .*, and its history gives
 OLD_SCORE_STAYS 6 : the score tree differs from the member tree
 ADMITTED_WITHOUT_PAGES 6 : lacks a page of its object when it stores it
+APPEND_WITHOUT_PAGES 40 --scene removed-tree : lacks a page of its object when it stores it
 GC_IGNORES_SIBLING 40 : deletes a page that its object reaches
 GC_IGNORES_COMMAND 40 : lacks a page of a long command
 LONG_UPDATE_OVERWRITES 150 : and its history gives|the reply to write

@@ -257,6 +257,27 @@ int disk_store(struct worker *w, unsigned key, struct slice object, uint64_t *ls
     return 0;
 }
 
+bool disk_store_in_file(struct worker *w, unsigned key, struct slice object)
+{
+    struct disk *d = disk_of(w);
+    struct journal *j = &w->journal;
+    bool is_taken = d->live.object[key] != NULL || d->flushed[key] != NULL || d->dirty_ms[key] != 0;
+    uint64_t lsn;
+
+    for (uint32_t i = 0; i < j->count; i++)
+        is_taken |= j->ops[i].key == key;
+    if ((is_taken && !COORD_BUG(APPEND_OVERWRITES)) || disk_store(w, key, object, &lsn) != 0)
+        return false;
+    const struct op op = j->ops[--j->count]; /* it passes the journal */
+
+    sim_trace(w->sim, "append", w->node, key, 0);
+    apply(&d->durable, &op);
+    blob_set(&d->flushed[key], op.object);
+    disk_blob_drop(op.object);
+    d->dirty_ms[key] = 0;
+    return true;
+}
+
 int disk_drop(struct worker *w, unsigned key, uint64_t *lsn)
 {
     struct op op = {.kind = OP_PUT, .key = (uint16_t)key};

@@ -239,6 +239,9 @@ static void set_vnode(struct repair *answer, uint64_t vnode)
     case REPAIR_FETCHED:
         answer->u.FETCHED.vnode = vnode;
         break;
+    case REPAIR_APPENDED:
+        answer->u.APPENDED.vnode = vnode;
+        break;
     case REPAIR_MERGED:
         answer->u.MERGED.vnode = vnode;
         break;
@@ -274,7 +277,7 @@ static void ask_arrives(struct sim *s, const struct event *e)
     struct repairer *r = a->owner;
     struct run *run;
     struct repair answer;
-    uint64_t lsn;
+    uint64_t lsn = 0;
 
     if (node_defer(s, r->node, e))
         return;
@@ -289,11 +292,14 @@ static void ask_arrives(struct sim *s, const struct event *e)
         free(a);
         return;
     }
-    s->merging = a->letter->m.kind == REPAIR_MERGE;
+    const bool appends = a->letter->m.kind == REPAIR_APPEND;
     uint32_t done = 0;
 
-    while (coord_repair(w->coord, &a->letter->m, &done, &out, &answer, &lsn, s->now,
-                        node_wall_ms(s, r->node)) == -ERR_COLD)
+    s->merging = appends || a->letter->m.kind == REPAIR_MERGE;
+    if (appends)
+        answer = repair_append(w, &a->letter->m.u.APPEND, &out);
+    while (!appends && coord_repair(w->coord, &a->letter->m, &done, &out, &answer, &lsn, s->now,
+                                    node_wall_ms(s, r->node)) == -ERR_COLD)
         w->warm_until = s->now + sim_percent(s, 20);
     s->merging = false;
     if (COORD_BUG(NO_SECOND_LOOK) && answer.kind == REPAIR_LOOKED)
@@ -315,7 +321,9 @@ static int host_ask(void *arg, const struct repair *m)
     if (m->kind == REPAIR_MERGE)
         copy.u.MERGE.source = slice_of(r->sim->node[run->peer].id.b, NODE_ID_BYTES);
     *a = (struct asking){r, run->serial, r->incarnation, letter_make(&copy)};
-    sim_after(r->sim, sim_range(r->sim, 10, 300), ask_arrives, a, 0, 0);
+    /* Clients write during an append, and the next batch may arrive before its end. */
+    sim_after(r->sim, sim_range(r->sim, 10, m->kind == REPAIR_APPEND ? MS(20) : 300), ask_arrives,
+              a, 0, 0);
     return 0;
 }
 
@@ -360,7 +368,8 @@ static struct run *take_run(struct repairer *r, unsigned peer, bool leads)
                                  .ask = host_ask,
                                  .leaves = repair_leaves,
                                  .rows = repair_rows,
-                                 .objects = repair_objects};
+                                 .objects = repair_objects,
+                                 .batch = repair_batch};
     struct run *pool = r->run + (node_is_remote(r->sim, r->node, peer) ? REPAIR_POOL : 0);
     unsigned led = 0;
 
@@ -472,6 +481,9 @@ void repair_deliver(struct sim *s, const struct letter *l)
             continue;
         run->active_at = s->now;
         exchange_set_window(run->x, run->number % 2 == 0 ? EXCHANGE_WIDE_BATCH : 0);
+        /* A peer of the last release, one row in a batch, a few, or all. */
+        exchange_set_copy_bytes(run->x,
+                                (const uint32_t[]){0, 1, 1, 200, ROW_BATCH_BYTES}[run->number % 5]);
         if (exchange_receive(run->x, &l->m) != 0)
             sim_fail(s, "node %u finds fault with %s of node %u", l->to,
                      repair_name((int)l->m.kind), l->from);

@@ -91,6 +91,10 @@ int repair_rows(void *arg, uint32_t partition, const struct position *first,
                 const struct position *last, uint32_t max, struct exchange_entry *out);
 int repair_objects(void *arg, uint32_t partition, struct position *cursor,
                    const struct position *last, uint32_t max_bytes, struct buf *out);
+int repair_batch(void *arg, uint32_t partition, const struct position *first,
+                 const struct position *last, uint32_t max_bytes, struct buf *out);
+/* The worker's and the store's part of an APPEND. The answer borrows from `out`. */
+struct repair repair_append(struct worker *w, const struct repair_APPEND *m, struct buf *out);
 /* How a vnode is at this moment, for an exchange. */
 struct exchange_side repair_side(struct sim *s, unsigned node, unsigned partition);
 bool repair_is_primary(const struct sim *s, unsigned node, unsigned partition);

@@ -1,8 +1,11 @@
 /* What antientropyd sees of a node's disk: the tree and the rows as of the newest flush. */
+#define RANDOM_STREAM RANDOM_REPAIR
 #include "tests/sim/repair.h"
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "core/available/object/object_append.h"
+#include "core/available/object/object_pack.h"
 
 static struct object opened;
 
@@ -106,6 +109,60 @@ int repair_objects(void *arg, uint32_t partition, struct position *cursor,
     return 1;
 }
 
+int repair_batch(void *arg, uint32_t partition, const struct position *first,
+                 const struct position *last, uint32_t max_bytes, struct buf *out)
+{
+    struct run *r = arg;
+    struct row_batch_writer batch;
+    int k = next_key(r, partition, first, false, last);
+
+    row_batch_begin(&batch, out);
+    while (k >= 0 && (batch.rows == 0 || row_batch_len(&batch) < max_bytes)) {
+        const struct position *pos = &r->owner->sim->key[k].position;
+        const struct blob *b = disk_of(r)->flushed[k];
+        uint8_t packed[OBJECT_PACK_MAX];
+
+        ASSERT(object_open(&opened, slice_of(b->bytes, b->len)) == 0);
+        size_t len = object_pack(&opened, packed);
+        const struct stored_value value =
+            stored_value_plain(len > 0 ? slice_of(packed, len) : opened.encoded);
+
+        row_batch_add(&batch, slice_of(pos->b, POSITION_BYTES), &value);
+        k = next_key(r, partition, pos, true, last);
+    }
+    ASSERT(row_batch_end(&batch) == 0);
+    return k < 0;
+}
+
+struct repair repair_append(struct worker *w, const struct repair_APPEND *m, struct buf *out)
+{
+    struct sim *s = w->sim;
+    struct vnode *v = &s->node[w->node].disk.vnode[m->partition];
+    const bool is_short_of_space = v->id == 0 || sim_percent(s, 10);
+    uint8_t room[OBJECT_PACK_ROOM];
+    struct stored_value value;
+    struct row_batch rows;
+    struct slice key;
+
+    ASSERT(row_batch_open(&rows, m->batch) == 0);
+    buf_clear(out);
+    for (struct row_batch rest = rows; row_batch_next(&rest, &key, &value);) {
+        ASSERT((object_is_packed(value.bytes) ? object_unpack(&opened, value.bytes, room)
+                                              : object_open(&opened, value.bytes)) == 0);
+        const uint8_t left_out =
+            is_short_of_space ||
+            !object_append_is_safe(&opened, v->id, v->horizon_ms, node_wall_ms(s, w->node)) ||
+            !disk_store_in_file(w, disk_row_at(s, (const struct position *)key.data),
+                                opened.encoded);
+
+        ASSERT(buf_append(out, &left_out, 1) == 0);
+    }
+    v->late_ms = node_wall_ms(s, w->node);
+    v->purges = false;
+    coord_repair_review_append(w->coord, rows, buf_head(out));
+    return (struct repair){.kind = REPAIR_APPENDED, .u.APPENDED.left_out = buf_slice(out)};
+}
+
 bool repair_is_primary(const struct sim *s, unsigned node, unsigned partition)
 {
     return ring_keeps(&s->node[node].index, partition, s->node[node].view.self);
@@ -140,6 +197,7 @@ struct exchange_side repair_side(struct sim *s, unsigned node, unsigned partitio
             side.as_of_ms = d->dirty_ms[k];
         if (entry_of(s, node, k, d->flushed[k], &e))
             side.root += e.sum;
+        side.rows += d->flushed[k] != NULL;
     }
     return side;
 }

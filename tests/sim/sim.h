@@ -213,6 +213,8 @@ struct slice disk_lend(struct worker *w, struct slice bytes);
 /* Journal the change of a page. */
 void disk_append(struct worker *w, struct op op);
 /* Remove a key for good. */
+/* As store_append() for one row. False: it is left out. */
+bool disk_store_in_file(struct worker *w, unsigned key, struct slice object);
 int disk_drop(struct worker *w, unsigned key, uint64_t *lsn);
 /* A vnode that does not exist begins. */
 void disk_vnode_create(struct sim *s, unsigned node, unsigned partition);

@@ -33,6 +33,7 @@ void exchange_fini(struct exchange *x)
     buf_free(&x->wire);
     buf_free(&x->batch);
     exchange_merge_free(x);
+    exchange_copy_free(x);
 }
 
 int exchange_fail(struct exchange *x, int error)
@@ -266,6 +267,7 @@ static void begin(struct exchange *x, uint32_t number, const struct exchange_sid
     ASSERT(x->magic == EXCHANGE_MAGIC && x->state == XSTATE_OVER);
     ASSERT(number != 0 && mine->partition >> mine->q_bits == 0);
     exchange_merge_free(x);
+    exchange_copy_free(x);
     exchange_init(x, &x->host);
     x->wire = wire;
     x->batch = batch;
@@ -404,6 +406,8 @@ void exchange_serve(struct exchange *x, const struct exchange_side *mine,
     exchange_look_at_clocks(x);
     if (open->root == mine->root)
         m.u.OPENED.flags |= EXCHANGE_AGREED;
+    else if (exchange_is_being_filled(open->flags))
+        m.u.OPENED.rows = mine->rows;
     if (open->root != mine->root || mine->topology != 0)
         m.u.OPENED.horizon = x->mine.horizon_ms;
     if (open->root != mine->root && !exchange_check_watermark(x)) {
@@ -418,6 +422,11 @@ void exchange_serve(struct exchange *x, const struct exchange_side *mine,
 void exchange_set_window(struct exchange *x, uint64_t bytes)
 {
     x->window = bytes < EXCHANGE_WIDE_BATCH ? (uint32_t)bytes : EXCHANGE_WIDE_BATCH;
+}
+
+void exchange_set_copy_bytes(struct exchange *x, uint32_t bytes)
+{
+    x->copy.max_bytes = bytes;
 }
 
 static bool is_initiator(const struct exchange *x)
@@ -450,6 +459,9 @@ static uint64_t vnode_of(const struct repair *m, uint32_t *status)
     case REPAIR_MERGED:
         *status = m->u.MERGED.status;
         return m->u.MERGED.vnode;
+    case REPAIR_APPENDED:
+        *status = m->u.APPENDED.status;
+        return m->u.APPENDED.vnode;
     case REPAIR_DROPPED:
         *status = m->u.DROPPED.status;
         return m->u.DROPPED.vnode;
@@ -575,6 +587,7 @@ uint32_t exchange_of(const struct repair *m)
         ONE(LISTED)
         ONE(PULL)
         ONE(PULLED)
+        ONE(ROWS)
         ONE(PUSH)
         ONE(PUSHED)
         ONE(DEAD)

@@ -25,6 +25,10 @@
  * exchange hold at most one batch of objects (and one object more). An exchange that is cut
  * off leaves nothing behind: the next one finds equal what is equal.
  *
+ * Copies. An initiator that is being filled pulls the ranges of a peer in sync as row batches (PULL -> ROWS), with the values
+ * still compressed. Its worker appends them to the file, and merges only the rows that it has left out. The next batch
+ * is in flight meanwhile.
+ *
  * Distance. A round trip to a far peer costs more than a large message, so the host makes the exchange *wide*
  * (exchange_set_window()). Its requests then take more nodes, longer lists and larger batches.
  *
@@ -121,6 +125,7 @@ struct exchange_side {
     uint64_t vnode; /* vnode id; an answer of the worker with another one ends the exchange */
     uint32_t flags; /* enum exchange_flags */
     uint64_t root;
+    uint64_t rows;       /* in the tree, tombstones included; it only steers a copy */
     uint64_t horizon_ms; /* 0: none */
     uint64_t now_ms;     /* wall time when all this was looked at */
     uint64_t as_of_ms;   /* wall time: everything accepted before it is in the tree */
@@ -140,7 +145,7 @@ struct exchange_host {
     /* To the other end. Encoded before it returns. An error: the connection is gone, and so is the
      * exchange. */
     int (*send)(void *arg, const struct repair *m);
-    /* LOOK, FETCH, MERGE or DROP to the own worker that has the vnode. Encoded before it returns; the
+    /* LOOK, FETCH, MERGE, APPEND or DROP to the own worker that has the vnode. Encoded before it returns; the
      * answer comes through exchange_answer(), later. An error ends the exchange. `request` and `source`
      * are left for the host to set. */
     int (*ask)(void *arg, const struct repair *m);
@@ -155,6 +160,10 @@ struct exchange_host {
      * is where to go on. Returns 1 if the range is told, else 0, or an error. */
     int (*objects)(void *arg, uint32_t partition, struct position *cursor,
                    const struct position *last, uint32_t max_bytes, struct buf *out);
+    /* Append the first of the rows from first to last to out, as one row batch. It ends after max_bytes, and before its plain
+     * bytes exceed EXCHANGE_WIDE_BATCH, but has at least one row. Returns 1 if no row follows, else 0, or an error. */
+    int (*batch)(void *arg, uint32_t partition, const struct position *first,
+                 const struct position *last, uint32_t max_bytes, struct buf *out);
 };
 
 enum exchange_outcome {
@@ -196,6 +205,9 @@ void exchange_serve(struct exchange *x, const struct exchange_side *mine,
 /* The bytes of objects that the running exchange may have in flight from now on. Above EXCHANGE_BATCH it is wide.
  * A responder never sends more than the initiator asks for. */
 void exchange_set_window(struct exchange *x, uint64_t bytes);
+
+/* The size of its row batches from now on. Until this call it asks for none: the peer must speak PROTOCOL_ROW_BATCHES. */
+void exchange_set_copy_bytes(struct exchange *x, uint32_t bytes);
 
 /* A message of this exchange from the other end. 0, or -ERR_FORMAT: it broke the rules; the exchange has
  * failed. After the end messages are ignored. */

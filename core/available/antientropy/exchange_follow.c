@@ -1,6 +1,7 @@
 /* The responder of an exchange: it answers one request after the other. See exchange.h. */
 #include "core/available/antientropy/exchange_impl.h"
 
+#include "base/number.h"
 #include "core/available/antientropy/coord_repair.h"
 
 static void answer(struct exchange *x, const struct repair *m)
@@ -198,6 +199,23 @@ static void send_pulled(struct exchange *x, struct slice objects, const struct p
     answer(x, &m);
 }
 
+static int send_rows(struct exchange *x, const struct position *first, const struct position *last,
+                     uint32_t max)
+{
+    struct row_batch rows;
+    int rc = x->host.batch(x->host.arg, x->mine.partition, first, last, max, &x->batch);
+
+    if (rc < 0)
+        return rc;
+    ASSERT(row_batch_open(&rows, buf_slice(&x->batch)) == 0);
+    x->stats.pushed += rows.rows;
+    answer(x,
+           &(struct repair){
+               .kind = REPAIR_ROWS,
+               .u.ROWS = {.exchange = x->number, .batch = buf_slice(&x->batch), .more = rc == 0}});
+    return 0;
+}
+
 static int serve_pull_range(struct exchange *x, const struct repair_PULL *m, uint32_t max)
 {
     struct position cursor, last;
@@ -212,6 +230,10 @@ static int serve_pull_range(struct exchange *x, const struct repair_PULL *m, uin
         position_compare(&cursor, &last) > 0)
         return -ERR_FORMAT;
     buf_clear(&x->batch);
+    if (m->as_batch) /* this node may not know yet that all speak the protocol */
+        return send_rows(
+            x, &cursor, &last,
+            (uint32_t)min_u64(m->max_bytes, x->copy.max_bytes > 0 ? x->copy.max_bytes : max));
     rc = x->host.objects(x->host.arg, x->mine.partition, &cursor, &last, max, &x->batch);
     if (rc < 0)
         return rc;

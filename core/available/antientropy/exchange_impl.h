@@ -2,6 +2,7 @@
 #ifndef CLOCKWISE_CORE_EXCHANGE_IMPL_H
 #define CLOCKWISE_CORE_EXCHANGE_IMPL_H
 
+#include "base/row_batch.h"
 #include "base/varint.h"
 #include "core/available/antientropy/exchange.h"
 
@@ -29,9 +30,11 @@ enum exchange_state {
     XSTATE_BURYING,
     XSTATE_PULLING,
     XSTATE_PUSHING,
+    XSTATE_COPYING,
     /* Initiator, for its worker. */
     XSTATE_LOOKING,
     XSTATE_DROPPING,
+    XSTATE_APPENDING,
     XSTATE_MERGING,       /* what was pulled */
     XSTATE_LOOKING_AGAIN, /* at what has come of that */
     XSTATE_FETCHING,      /* what is to be pushed */
@@ -86,6 +89,15 @@ struct exchange_merge {
     struct buf took, objects; /* of all answers so far, if the first had pending objects */
 };
 
+/* See exchange_copy.c. */
+struct exchange_copy {
+    uint32_t max_bytes; /* see exchange_set_copy_bytes() */
+    bool is_asked;
+    struct buf arrived, taken; /* the next batch, or empty; the one that the worker has got */
+    struct row_batch rows;     /* of `taken`, from left_out on */
+    struct buf left_out;       /* a byte for each row, up to the last one that needs a merge */
+};
+
 struct exchange {
     uint32_t magic;
     uint32_t number;
@@ -94,7 +106,7 @@ struct exchange {
     uint32_t theirs_flags;
     uint64_t theirs_horizon_ms, theirs_behind_ms;
     uint64_t theirs_as_of_ms; /* by its own clock; 0: not told */
-    uint64_t theirs_topology;
+    uint64_t theirs_topology, theirs_rows;
     struct exchange_progress theirs_progress;
     enum exchange_state state;
     enum exchange_outcome outcome;
@@ -117,6 +129,7 @@ struct exchange {
     struct buf wire;  /* a message in the making */
     struct buf batch; /* the objects under way */
     struct exchange_merge merge;
+    struct exchange_copy copy;
     struct node stack[EXCHANGE_STACK];
     struct node asked[EXCHANGE_WIDE_NODES];
     uint16_t asked_empty[EXCHANGE_WIDE_NODES]; /* children with nothing here */
@@ -163,11 +176,26 @@ void exchange_merge(struct exchange *x, enum exchange_state state, uint32_t flag
 bool exchange_merge_ends(struct exchange *x, struct repair_MERGED *answer);
 void exchange_merge_free(struct exchange *x);
 
+/* --- exchange_copy.c --- */
+
+/* Does the initiator pull its ranges as row batches? */
+bool exchange_copies(const struct exchange *x);
+/* x->range is new. Extend it to the end of the partition if this side has little there. */
+void exchange_copy_widen(struct exchange *x);
+/* Go on with a copy, or with `may_begin` start one for x->range. False: there is nothing to do, and nothing in flight. */
+bool exchange_copy_step(struct exchange *x, bool may_begin);
+int exchange_copy_receive(struct exchange *x, const struct repair_ROWS *m);
+void exchange_copy_appended(struct exchange *x, const struct repair_APPENDED *m);
+void exchange_copy_free(struct exchange *x);
+
 /* --- exchange_tree.c --- */
 
 /* First and last position of a node. */
 void exchange_node_range(const struct exchange *x, const struct node *n, struct position *first,
                          struct position *last);
+/* Does the initiator move adjacent nodes as one range? If so, the second adds a node to x->range if that ends just before it. */
+bool exchange_joins_ranges(const struct exchange *x);
+bool exchange_extend_range(struct exchange *x, const struct node *n);
 /* Is the index of a node of this depth possible, and the depth too? */
 bool exchange_node_valid(uint32_t index, unsigned bits);
 /* Sums of the 16 children of a node, from leaves where they are deep enough, else from rows. 0 or an

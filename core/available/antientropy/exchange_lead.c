@@ -1,5 +1,5 @@
 /* The initiator of an exchange: it walks down the tree, depth first, and has what differs mended. At most
- * one request is under way; each answer leads to go_on(). See exchange.h. */
+ * one request is under way, besides that for the next batch of a copy; each answer leads to go_on(). See exchange.h. */
 #include "core/available/antientropy/exchange_impl.h"
 
 #include "base/varint.h"
@@ -128,29 +128,18 @@ static void set_range(struct exchange *x, const struct node *n, bool pull, bool 
     r->push_first = !n->sparse || exchange_is_being_filled(x->mine.flags);
 }
 
-/* A wide exchange adds a node to the range that ends just before it. */
-static bool extend_range(struct exchange *x, const struct node *n)
-{
-    struct position next = x->range.last, first, last;
-
-    exchange_node_range(x, n, &first, &last);
-    if (!exchange_is_wide(x) || !position_next(&next) || position_compare(&next, &first) != 0)
-        return false;
-    x->range.last = last;
-    return true;
-}
-
 /* Make a range of the node on top of the stack, and of its neighbours with the same plan. */
 static void take_range(struct exchange *x, enum plan plan, unsigned leaf_bits)
 {
     set_range(x, &x->stack[--x->stack_count], plan == PLAN_BOTH, true);
-    for (; exchange_is_wide(x) && x->stack_count > 0; x->stack_count--) {
+    for (; exchange_joins_ranges(x) && x->stack_count > 0; x->stack_count--) {
         const struct node *n = &x->stack[x->stack_count - 1];
         int rows;
 
-        if (plan_for(x, n, leaf_bits, &rows) != plan || !extend_range(x, n))
+        if (plan_for(x, n, leaf_bits, &rows) != plan || !exchange_extend_range(x, n))
             break;
     }
+    exchange_copy_widen(x);
 }
 
 /* Add a node to the next COMPARE or LIST. false: that is full, or the exchange is over. */
@@ -297,7 +286,7 @@ static void take_unlisted(struct exchange *x, const struct repair_LISTED *m)
     if (too_large) {
         set_range(x, &x->asked[next++], true, true);
         /* One side has few rows in each of these, so little moves in vain. */
-        while (next < x->asked_count && extend_range(x, &x->asked[next]))
+        while (next < x->asked_count && exchange_extend_range(x, &x->asked[next]))
             next++;
     }
     for (uint32_t i = x->asked_count; i-- > next;) {
@@ -306,6 +295,8 @@ static void take_unlisted(struct exchange *x, const struct repair_LISTED *m)
             too_large && !exchange_is_wide(x) && exchange_is_being_filled(x->mine.flags);
         push_node(x, x->asked[i]);
     }
+    if (too_large)
+        exchange_copy_widen(x);
 }
 
 static int take_listed(struct exchange *x, const struct repair_LISTED *m)
@@ -325,6 +316,8 @@ static int take_listed(struct exchange *x, const struct repair_LISTED *m)
     x->theirs_count = (uint32_t)count;
     x->stats.listed += (uint64_t)count;
     take_unlisted(x, m);
+    if (x->state == XSTATE_OVER)
+        return 0;
     if (count == 0)
         go_on(x);
     else
@@ -788,9 +781,11 @@ static void go_on(struct exchange *x)
     /* Each turn asks for something, ends the exchange, or takes from the stack or the range. */
     x->state = XSTATE_IDLE;
     while (x->state == XSTATE_IDLE) {
-        if (mend(x) || x->state == XSTATE_OVER)
+        const bool pulls = x->range.pull && !(x->range.push && x->range.push_first);
+
+        if (mend(x) || x->state == XSTATE_OVER || exchange_copy_step(x, pulls))
             return;
-        if (x->range.pull && !(x->range.push && x->range.push_first))
+        if (pulls)
             send_pull(x);
         else if (x->range.push)
             push_range(x);
@@ -813,6 +808,7 @@ static int take_opened(struct exchange *x, const struct repair_OPENED *m)
     x->theirs_horizon_ms = m->horizon;
     x->theirs_behind_ms = m->behind;
     x->theirs_topology = m->topology;
+    x->theirs_rows = m->rows;
     exchange_progress_copy(&x->theirs_progress, m->progress);
     exchange_look_at_clocks(x);
     if ((m->flags & EXCHANGE_AGREED) != 0) {
@@ -821,9 +817,19 @@ static int take_opened(struct exchange *x, const struct repair_OPENED *m)
     }
     if (!exchange_check_watermark(x))
         return -ERR_BUSY;
-    push_node(x, (struct node){.empty_here = x->mine.root == 0});
+    push_node(x, (struct node){.empty_here = x->mine.root == 0,
+                               .sparse = x->mine.root == 0 && exchange_copies(x)});
     go_on(x);
     return 0;
+}
+
+static int take_rows(struct exchange *x, const struct repair_ROWS *m)
+{
+    int rc = exchange_copy_receive(x, m);
+
+    if (rc == 0 && x->state == XSTATE_COPYING)
+        go_on(x);
+    return rc;
 }
 
 int exchange_lead(struct exchange *x, const struct repair *m)
@@ -838,6 +844,8 @@ int exchange_lead(struct exchange *x, const struct repair *m)
         return take_listed(x, &m->u.LISTED);
     if (m->kind == REPAIR_PULLED && x->state == XSTATE_PULLING)
         return take_pulled(x, &m->u.PULLED);
+    if (m->kind == REPAIR_ROWS)
+        return take_rows(x, &m->u.ROWS);
     if (m->kind == REPAIR_PUSHED && x->state == XSTATE_PUSHING)
         return take_pushed(x, &m->u.PUSHED);
     if (m->kind == REPAIR_BURIED && x->state == XSTATE_BURYING)
@@ -856,6 +864,11 @@ void exchange_lead_answer(struct exchange *x, const struct repair *m)
         break;
     case XSTATE_FETCHING:
         take_fetched(x, &m->u.FETCHED);
+        break;
+    case XSTATE_APPENDING:
+        exchange_copy_appended(x, &m->u.APPENDED);
+        if (x->state != XSTATE_OVER)
+            go_on(x);
         break;
     case XSTATE_MERGING:
     case XSTATE_TAKING_BACK:

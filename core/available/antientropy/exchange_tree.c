@@ -19,6 +19,23 @@ void exchange_node_range(const struct exchange *x, const struct node *n, struct 
     *last = position_from_high(low | (UINT64_MAX >> deep), 0xff);
 }
 
+/* Each range costs a wide exchange a long round trip, and a copy a commit. */
+bool exchange_joins_ranges(const struct exchange *x)
+{
+    return exchange_is_wide(x) || exchange_copies(x);
+}
+
+bool exchange_extend_range(struct exchange *x, const struct node *n)
+{
+    struct position next = x->range.last, first, last;
+
+    exchange_node_range(x, n, &first, &last);
+    if (!exchange_joins_ranges(x) || !position_next(&next) || position_compare(&next, &first) != 0)
+        return false;
+    x->range.last = last;
+    return true;
+}
+
 /* The child of a node that a position in it belongs to. */
 static unsigned child_of(const struct exchange *x, const struct node *n, const struct position *pos)
 {

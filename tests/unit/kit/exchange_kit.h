@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/rand.h"
+#include "base/row_batch.h"
 #include "core/available/antientropy/exchange.h"
 #include "core/available/object/horizon.h"
 #include "core/available/object/object.h"
@@ -41,6 +42,7 @@ struct kit_side {
     struct kit *kit;
     uint64_t bytes, messages; /* sent to the other side */
     uint64_t merged, refused, dropped, listed;
+    uint64_t appended, batches, overlapped; /* overlapped: the next batch had been asked for */
 };
 
 /* A message or an answer on its way, with its own copy of all bytes. */
@@ -58,6 +60,7 @@ struct kit {
     struct kit_mail queue[8];
     uint32_t queued;
     uint32_t window;         /* for exchange_set_window() */
+    uint32_t copy_bytes;     /* for exchange_set_copy_bytes() */
     uint64_t steps, stop_at; /* cut the connection after so many steps; 0: never */
     void (*spoil)(struct kit *, struct repair *); /* change a message on its way; may be NULL */
     struct rand rand;
@@ -259,7 +262,56 @@ static int kit_objects(void *arg, uint32_t partition, struct position *cursor,
     return 1;
 }
 
+static int kit_batch(void *arg, uint32_t partition, const struct position *first,
+                     const struct position *last, uint32_t max_bytes, struct buf *out)
+{
+    static struct buf object;
+    struct kit_side *s = arg;
+    struct row_batch_writer w;
+    int is_last = 1;
+
+    ASSERT(partition == s->kit->partition);
+    row_batch_begin(&w, out);
+    for (struct kit_row *row = kit_find(s, first);
+         is_last && row < s->rows + s->count && position_compare(&row->pos, last) <= 0; row++) {
+        if (row->version == 0 || !(is_last = w.rows == 0 || row_batch_len(&w) < max_bytes))
+            continue;
+        buf_clear(&object);
+        kit_object(row, &object);
+        const struct stored_value value = stored_value_plain(buf_slice(&object));
+
+        row_batch_add(&w, slice_of(&row->pos, POSITION_BYTES), &value);
+    }
+    ASSERT(row_batch_end(&w) == 0);
+    return is_last;
+}
+
 /* --- the worker --- */
+
+static void kit_append(struct kit_side *s, const struct repair_APPEND *m, struct repair *answer,
+                       struct buf *out)
+{
+    struct stored_value value;
+    struct row_batch rows;
+    struct slice key;
+
+    ASSERT(row_batch_open(&rows, m->batch) == 0);
+    s->batches++;
+    s->overlapped += s->kit->queued > 0 && s->kit->queue[s->kit->queued - 1].m.kind == REPAIR_PULL;
+    while (row_batch_next(&rows, &key, &value)) {
+        struct kit_row *row = kit_find(s, (const struct position *)key.data);
+        const uint8_t left_out = row->version != 0 || s->no_room;
+
+        buf_append(out, &left_out, 1);
+        if (left_out)
+            continue;
+        kit_open(value.bytes, &row->key, &row->version, &row->tombstone, &row->time_ms);
+        row->flushed = row->version;
+        s->appended++;
+    }
+    answer->kind = REPAIR_APPENDED;
+    answer->u.APPENDED = (struct repair_APPENDED){.vnode = s->vnode, .left_out = buf_slice(out)};
+}
 
 static void kit_look(struct kit_side *s, const struct repair_LOOK *m, struct repair *answer,
                      struct buf *out)
@@ -388,6 +440,9 @@ static int kit_ask(void *arg, const struct repair *m)
     case REPAIR_FETCH:
         kit_fetch(s, &m->u.FETCH, &answer, &out);
         break;
+    case REPAIR_APPEND:
+        kit_append(s, &m->u.APPEND, &answer, &out);
+        break;
     case REPAIR_MERGE:
         kit_merge(s, &m->u.MERGE, &answer, &out);
         break;
@@ -447,7 +502,8 @@ static void kit_start(struct kit *kit)
                                      .ask = kit_ask,
                                      .leaves = kit_leaves,
                                      .rows = kit_rows,
-                                     .objects = kit_objects};
+                                     .objects = kit_objects,
+                                     .batch = kit_batch};
 
         s->broken = false;
         if (s->x == NULL)
@@ -457,12 +513,17 @@ static void kit_start(struct kit *kit)
 
 static struct exchange_side kit_view(struct kit_side *s)
 {
+    uint64_t rows = 0;
+
+    for (uint32_t i = 0; i < s->count; i++)
+        rows += s->rows[i].flushed != 0;
     return (struct exchange_side){.partition = s->kit->partition,
                                   .q_bits = s->kit->q_bits,
                                   .epoch = 1,
                                   .vnode = s->vnode,
                                   .flags = s->flags,
                                   .root = kit_flush(s),
+                                  .rows = rows,
                                   .horizon_ms = s->horizon_ms,
                                   .now_ms = s->now_ms,
                                   .as_of_ms = s->now_ms - s->behind_ms};
@@ -488,6 +549,7 @@ static bool kit_step(struct kit *kit)
             exchange_serve(mail.to->x, &mine, &mail.m.u.OPEN);
     } else if (exchange_of(&mail.m) == exchange_number(mail.to->x)) {
         exchange_set_window(mail.to->x, kit->window);
+        exchange_set_copy_bytes(mail.to->x, kit->copy_bytes);
         kit->bad |= exchange_receive(mail.to->x, &mail.m) != 0;
     }
     free(mail.bytes);

@@ -14,6 +14,7 @@
 #include "ipc/frame.h"
 #include "ipc/msg_codec.h"
 #include "ipc/wire.h"
+#include "store/append.h"
 #include "workers/available/replica/cold_job.h"
 #include "workers/available/replica/coord_host.h"
 #include "workers/available/replica/handoff_host.h"
@@ -31,6 +32,7 @@ enum {
     PORTION = 32 << 10,     /* bytes of objects that are merged in one go */
     CALLERS = 4,            /* connections; one is normal, an old one may linger */
     WAITING = 256,          /* answers of one connection that wait for the disk */
+    APPENDS = 128,          /* of one connection at a time */
     OUT_MAX = 8 << 20,      /* bytes of answers beyond which nothing more is taken */
     PRESSURE_US = 10000u,   /* until looking again whether clients are slowed down */
     PRESSURE_PERCENT = 105, /* of the write buffers, from which repair stops; merges fail at 110 */
@@ -49,6 +51,12 @@ struct merging {
     uint64_t lsn;             /* which may be sent when this is durable */
 };
 
+/* An APPEND that the store has. */
+struct appending {
+    struct caller *caller; /* NULL: the place is free */
+    uint64_t request;
+};
+
 struct caller {
     struct repair_host *host;
     struct wire wire;
@@ -64,6 +72,7 @@ struct caller {
     struct buf results;              /* likewise */
     struct waiting waiting[WAITING]; /* a ring */
     uint32_t first, count;
+    struct appending appending[APPENDS];
 };
 
 struct repair_host {
@@ -77,6 +86,7 @@ struct repair_host {
 };
 
 static void on_caller(void *arg, uint32_t events);
+static void watch(struct caller *c);
 
 static void drop(struct caller *c)
 {
@@ -84,6 +94,9 @@ static void drop(struct caller *c)
 
     loop_remove(h->w->loop, &c->watch);
     loop_disarm(h->w->loop, &c->again);
+    for (int i = 0; i < APPENDS; i++)
+        if (c->appending[i].caller != NULL)
+            store_append_forget(h->w->store, &c->appending[i]);
     wire_close(&c->wire);
     frame_reader_free(&c->in);
     buf_free(&c->held);
@@ -349,6 +362,47 @@ static int merge_portion(struct caller *c)
     return hold(c, &answer, g->lsn);
 }
 
+/* The answer passes those that wait for the journal. */
+static void on_appended(void *arg, const struct store_appended *r)
+{
+    struct appending *a = arg;
+    struct caller *c = a->caller;
+    const struct repair answer = {.kind = REPAIR_APPENDED,
+                                  .u.APPENDED = {.request = a->request,
+                                                 .status = (uint32_t)-r->error,
+                                                 .vnode = r->vnode,
+                                                 .left_out = slice_of(r->left_out, r->rows.rows)}};
+
+    a->caller = NULL;
+    coord_repair_review_append(c->host->w->coord, r->rows, r->left_out);
+    if (frame_append_repair(&c->out, &answer) != 0)
+        drop(c);
+    else
+        watch(c);
+}
+
+static int begin_append(struct caller *c, const struct repair_APPEND *m)
+{
+    struct worker *w = c->host->w;
+    struct appending *a = c->appending;
+
+    while (a < c->appending + APPENDS && a->caller != NULL)
+        a++;
+    int rc = a < c->appending + APPENDS
+                 ? store_append(w->store, m->partition, m->batch, m->expected_rows, on_appended, a)
+                 : -ERR_BUSY;
+
+    w->filled_us = w->engine.now_us;
+    if (rc != 0)
+        return hold(
+            c,
+            &(struct repair){.kind = REPAIR_APPENDED,
+                             .u.APPENDED = {.request = m->request, .status = (uint32_t)-rc}},
+            0);
+    *a = (struct appending){c, m->request};
+    return 0;
+}
+
 static int answer_one(struct caller *c, struct slice payload)
 {
     struct repair_host *h = c->host;
@@ -365,6 +419,8 @@ static int answer_one(struct caller *c, struct slice payload)
         buf_clear(&c->merging.took);
         buf_clear(&c->merging.objects);
         return m.u.MERGE.request == 0 ? -ERR_FORMAT : merge_portion(c);
+    case REPAIR_APPEND:
+        return begin_append(c, &m.u.APPEND);
     case REPAIR_LOOK:
     case REPAIR_FETCH:
     case REPAIR_DROP:
