@@ -60,7 +60,7 @@ def check(database):
 
 @case
 def a_refill_charges_its_senders_and_its_receiver():
-    tool("wait")
+    tool("wait", copies=False)
     with cluster.redis(1) as r:
         for database, rounds in (0, 1), (1, 4):  # the log must outgrow the rows
             r("SELECT", database)
@@ -71,7 +71,7 @@ def a_refill_charges_its_senders_and_its_receiver():
     for verb in ("kill", "wipe", "start"):
         cluster.run(verb, 3)
     eventually("node 3 has both databases", lambda: charged(3) > 1.8 * DATA)
-    tool("wait")
+    tool("wait", copies=False)
     assert charged(1) + charged(2) > 1.8 * DATA
     eventually("the counter", lambda: cluster.dump(3)["repair"]["counters"]["copy_throttle_bytes"] > 1.8 * DATA)
 

@@ -539,10 +539,11 @@ static void start_reads(struct machine *m, struct group_replica *r)
     ASSERT(group_rows_savepoint(b->rows) == b->start);
 }
 
-/* Writes wait for disk space, and for a member that must catch up. */
+/* Writes wait for disk space, for a member that must catch up, and for the throttle of a split that fills this shard. */
 static uint64_t writes_due_ms(const struct group_replica *r)
 {
-    return group_max(r->lead->throttled_until_ms, raft_copy_writes_due_ms(r->raft));
+    return group_max(group_max(r->lead->throttled_until_ms, r->lead->ingest.due_us / 1000),
+                     raft_copy_writes_due_ms(r->raft));
 }
 
 static void start(struct machine *m, struct group_replica *r)
