@@ -58,6 +58,12 @@ def each_value_travels_once_and_compressed() -> None:
 
 
 @case
+def the_values_that_a_restore_has_edited_are_backed_up() -> None:
+    tool(target.port(1), "backup", path("second"))
+    restore_and_compare("second")
+
+
+@case
 def a_backup_has_the_writes_that_its_node_has_missed() -> None:
     cluster.run("stop", 1)
     put(cluster.port(2), ALL[::7])
