@@ -60,7 +60,7 @@ void verify_report(struct antientropyd *a, uint32_t partition, const struct posi
 {
     static const char *const texts[] = {
         "a record is damaged", "a Merkle leaf does not match its rows",
-        "the expiry index, the tombstone index or a hint is damaged"};
+        "the expiry index, the tombstone index, a hint or one copy of a dictionary is damaged"};
 
     if (!tell_worker(a, partition, pos, what))
         return;

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/number.h"
 #include "base/varint.h"
 
 #include <pthread.h>
@@ -79,6 +80,7 @@ struct dictionary dictionary_of(struct slice bytes)
 struct dictionary dictionary_build(struct slice content, const uint8_t *samples, const size_t *lens,
                                    unsigned count, uint8_t out[DICTIONARY_MAX])
 {
+    content.len = min_u64(content.len, DICTIONARY_MAX);
     /* The library's search for the best content takes thirty times as long, and saves under 3 %. */
     size_t len = ZDICT_finalizeDictionary(out, DICTIONARY_MAX, content.data, content.len, samples,
                                           lens, count, (ZDICT_params_t){.compressionLevel = LEVEL});

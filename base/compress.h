@@ -17,7 +17,7 @@ struct dictionary {
 /* The bytes may hold anything, and number 1 to DICTIONARY_MAX. */
 struct dictionary dictionary_of(struct slice bytes);
 
-/* Build a dictionary in `out`, from the end of `content` and from the statistics of samples that lie back to back. It takes under
+/* Build a dictionary in `out`, from the start of `content` and from the statistics of samples that lie back to back. It takes under
  * a millisecond for 32 KiB of them. It returns no dictionary if they are unfit. */
 struct dictionary dictionary_build(struct slice content, const uint8_t *samples, const size_t *lens,
                                    unsigned count, uint8_t out[DICTIONARY_MAX]);

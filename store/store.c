@@ -368,6 +368,7 @@ int store_vnode_open(struct store *s, uint32_t partition, bool create, uint64_t 
 void store_set_protocol(struct store *s, uint8_t protocol)
 {
     s->protocol = protocol;
+    runs_allow_dictionaries(protocol >= PROTOCOL_DICTIONARIES);
     if (protocol >= PROTOCOL_MISSING_FILES)
         journal_allow_manifest(s->journal);
 }

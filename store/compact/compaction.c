@@ -249,7 +249,7 @@ static int advance(struct compaction_job *job, const struct compaction_file *fil
         return err;
     if (err == 0)
         err = check_room(job, file);
-    if (err == 0 && job->copy == NULL)
+    if (err == 0 && job->copy == NULL && (err = runs_repair_dictionaries(file->env)) == 0)
         err = lmdb_copy_begin(&job->copy, file->env, file->folder);
     if (err == 0)
         err = lmdb_copy_step(job->copy, job->step_bytes, &job->copied);

@@ -151,7 +151,7 @@ int flush_repair(struct flush *f, bool data)
     bool any_damaged = false;
     int err = lmdb_write_check(f->v->env); /* a write would spread damage between the rows */
 
-    if (err != 0)
+    if (err != 0 || (err = runs_repair_dictionaries(f->v->env)) != 0)
         return err;
     err = flush_begin(f);
     f->amnesia = data;

@@ -54,7 +54,8 @@ struct runs_options flush_runs_options(const struct flush *f)
                                  .batch_bytes = w->tight ? 0 : share,
                                  .space = w->space,
                                  .encoding = flush_encoding(f),
-                                 .summary_len = summary_prefix_len};
+                                 .summary_len = summary_prefix_len,
+                                 .shares_dictionaries = true};
 }
 
 int flush_begin(struct flush *f)

@@ -690,6 +690,8 @@ static void run_read(struct disk_job *job)
     r->work.status =
         disk_tree_scan(&r->work.tree, &r->work.read->scan,
                        (size_t)READ_BYTES * (1 + r->work.read->extra_steps), r->work.read->out);
+    if (r->work.status == 0 && r->work.read->scan.ended && r->work.read->out == NULL)
+        r->work.status = runs_repair_dictionaries(r->work.tree.env);
     suspect_working(SUSPECT_NONE);
 }
 

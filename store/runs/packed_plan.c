@@ -21,6 +21,11 @@ enum {
 
 _Static_assert(PACKED_ROW_MAX - PACKED_PAGE + TAIL_IN_ROW <= RUN_VALUE_MAX, "a row fits its block");
 
+static struct slice rest_of(struct slice value)
+{
+    return slice_of(value.data + STORED_PLAIN_PREFIX, value.len - STORED_PLAIN_PREFIX);
+}
+
 static bool looks_random(struct slice bytes)
 {
     uint8_t seen[256] = {0};
@@ -41,23 +46,52 @@ static size_t size_class(size_t len)
                    PACKED_SIZE_CLASSES - 1);
 }
 
-/* After some failures it tries only a sample of the similar values. So images do not keep the text among them from shrinking. */
-struct slice packed_plan_compress(struct packed_history *h, struct slice value, struct buf *scratch)
+void packed_plan_train(struct packed_history *h, const struct packed_candidates *candidates)
 {
-    ASSERT(packed_plan_covers(value.len));
-    struct slice rest = slice_of(value.data + STORED_PLAIN_PREFIX, value.len - STORED_PLAIN_PREFIX);
-    bool is_random = looks_random(rest);
+    const uint64_t before = h->trainer->id;
+
+    packed_trainer_choose(h->trainer, candidates);
+    if (h->trainer->id != before)
+        memset(h->failures, 0, sizeof h->failures);
+}
+
+/* After some failures it tries only a sample of the similar values. So images do not keep the text among them from shrinking. */
+static struct stored_value try_compress(struct packed_history *h, struct slice value,
+                                        bool is_random, struct dictionary d, struct buf *scratch)
+{
+    const struct slice rest = rest_of(value);
     uint32_t *failures = &h->failures[is_random][size_class(value.len)];
 
     if (++*failures > (is_random ? RANDOM_FAILURES : TEXT_FAILURES) && *failures % RETRY_EVERY != 0)
-        return value;
+        return stored_value_plain(value);
     uint8_t *out = buf_reserve(scratch, value.len);
-    size_t len = out != NULL ? compress_encode(rest, out + STORED_PLAIN_PREFIX, rest.len) : 0;
+    size_t len =
+        out != NULL ? compress_encode_with(d, rest, out + STORED_PLAIN_PREFIX, rest.len) : 0;
 
     if (len == 0 || rest.len - len < value.len / SAVED_SHARE)
-        return value;
+        return stored_value_plain(value);
     *failures = 0;
-    return slice_of(memcpy(out, value.data, STORED_PLAIN_PREFIX), STORED_PLAIN_PREFIX + len);
+    memcpy(out, value.data, STORED_PLAIN_PREFIX);
+    return (struct stored_value){
+        .plain_len = value.len, .bytes = slice_of(out, STORED_PLAIN_PREFIX + len), .dictionary = d};
+}
+
+struct stored_value packed_plan_compress(struct packed_history *h, struct slice value,
+                                         struct buf *scratch)
+{
+    ASSERT(packed_plan_covers(value.len));
+    const bool is_random = looks_random(rest_of(value));
+    struct packed_trainer *t = h->trainer;
+
+    if (t == NULL || is_random || value.len > PACKED_TRAINER_VALUE_MAX)
+        return try_compress(h, value, is_random, (struct dictionary){0}, scratch);
+    if (t->is_due)
+        packed_plan_train(h, &(struct packed_candidates){.allows_new = true});
+    struct stored_value out = try_compress(h, value, false, packed_trainer_dictionary(t), scratch);
+
+    packed_trainer_sample(t, rest_of(value));
+    packed_trainer_count(t, value.len, out.bytes.len);
+    return out;
 }
 
 struct stored_value packed_plan_store(struct packed_history *h, struct slice value,
@@ -66,10 +100,10 @@ struct stored_value packed_plan_store(struct packed_history *h, struct slice val
     struct stored_value out = stored_value_plain(value);
 
     if (h != NULL && packed_plan_covers(value.len))
-        out.bytes = packed_plan_compress(h, value, scratch);
+        out = packed_plan_compress(h, value, scratch);
     /* The copy of a long key would take more than the compression saves. */
     if (summary_len > STORED_PLAIN_PREFIX && out.bytes.len + summary_len >= value.len)
-        out.bytes = value;
+        out = stored_value_plain(value);
     if (summary_len <= min_u64(out.bytes.len, STORED_SUMMARY_MAX))
         out.summary = slice_of(value.data, summary_len);
     return out;

@@ -3,6 +3,7 @@
 #define CLOCKWISE_STORE_RUNS_PACKED_PLAN_H
 
 #include "base/buf.h"
+#include "store/runs/packed_trainer.h"
 #include "store/runs/packed_value.h"
 
 enum {
@@ -10,9 +11,12 @@ enum {
     PACKED_SIZE_CLASSES = 8,
 };
 
-/* How many values in a row have not shrunk, by whether they look random and by their size. All zero at first. */
+/* All zero at first. */
 struct packed_history {
+    /* How many values in a row have not shrunk, by whether they look random and by their size. */
     uint32_t failures[2][PACKED_SIZE_CLASSES];
+    struct packed_trainer
+        *trainer; /* NULL: no dictionary. Any other needs PROTOCOL_DICTIONARIES. */
 };
 
 static inline bool packed_plan_covers(size_t value_len)
@@ -20,12 +24,15 @@ static inline bool packed_plan_covers(size_t value_len)
     return value_len >= PACKED_VALUE_MIN && value_len <= PACKED_VALUE_MAX;
 }
 
-/* The stored bytes of a value: in `scratch` if compression saves an eighth, and otherwise the value itself. */
-struct slice packed_plan_compress(struct packed_history *h, struct slice value,
-                                  struct buf *scratch);
+/* Run the trainer's trial. packed_plan_compress() does so itself if its caller has no candidates. */
+void packed_plan_train(struct packed_history *h, const struct packed_candidates *candidates);
+
+/* The stored bytes are in `scratch` if compression saves an eighth, and otherwise the value itself. */
+struct stored_value packed_plan_compress(struct packed_history *h, struct slice value,
+                                         struct buf *scratch);
 
 /* A value of any length as it is best stored, with a summary of so many bytes if that is allowed. `h` is NULL to leave it plain.
- * The result borrows the value and `scratch`. */
+ * The result borrows the value, `scratch` and the trainer. */
 struct stored_value packed_plan_store(struct packed_history *h, struct slice value,
                                       size_t summary_len, struct buf *scratch);
 

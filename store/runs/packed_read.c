@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/number.h"
-#include "store/runs/packed_value.h"
+#include "store/runs/packed_dictionary.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -172,6 +172,15 @@ static int load_verified(struct runs_view *v, struct slice key, const struct pac
     return err;
 }
 
+static int add_dictionary(struct runs_view *v, const struct packed_value *p, const uint8_t *stored,
+                          struct stored_value *value)
+{
+    *value = packed_value_stored(p, stored, (struct dictionary){0});
+    return p->has_dictionary ? packed_dictionary_load(&v->source, &v->state.dictionaries[p->slot],
+                                                      &value->dictionary)
+                             : 0;
+}
+
 int packed_read_stored(struct runs_view *v, struct slice key, struct slice row,
                        struct stored_value *value)
 {
@@ -180,13 +189,14 @@ int packed_read_stored(struct runs_view *v, struct slice key, struct slice row,
     int err = packed_value_decode(row, &p);
 
     if (err == 0 && (err = load_verified(v, key, &p, &stored)) == 0)
-        *value = packed_value_stored(&p, stored);
+        err = add_dictionary(v, &p, stored, value);
     return err;
 }
 
 static int load_plain(struct runs_view *v, struct slice key, const struct packed_value *p,
                       struct slice *value)
 {
+    struct stored_value compressed;
     const uint8_t *stored;
     int err = load_verified(v, key, p, &stored);
 
@@ -195,10 +205,12 @@ static int load_plain(struct runs_view *v, struct slice key, const struct packed
     value->data = stored;
     if (!p->is_compressed || take_prefix(key, stored, value))
         return 0;
+    if ((err = add_dictionary(v, p, stored, &compressed)) != 0)
+        return err;
     uint8_t *out = reserve(&memory.plain, p->plain_len);
 
     value->data = out;
-    return out != NULL ? packed_value_decompress(p, stored, out) : -ERR_NOMEM;
+    return out != NULL ? stored_value_decompress(&compressed, out) : -ERR_NOMEM;
 }
 
 int packed_read_value(struct runs_view *v, struct slice key, struct slice row, struct slice *value)

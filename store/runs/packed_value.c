@@ -6,7 +6,14 @@
 #include "base/hash.h"
 #include "base/number.h"
 
-enum { COMPRESSED = 1, HAS_BODY = 2, SPILLED = 4, HAS_SUMMARY = 8, ALL_FLAGS = 15 };
+enum {
+    COMPRESSED = 1,
+    HAS_BODY = 2,
+    SPILLED = 4,
+    HAS_SUMMARY = 8,
+    HAS_DICTIONARY = 16,
+    ALL_FLAGS = 31
+};
 
 #define PAGES_MAX (UINT64_C(1) << 50) /* so that no address overflows */
 
@@ -17,7 +24,10 @@ struct slice packed_value_encode(const struct packed_value *p, uint8_t out[PACKE
     uint8_t *end = out;
 
     *end++ = (p->is_compressed ? COMPRESSED : 0) | (p->body_len > 0 ? HAS_BODY : 0) |
-             (p->is_spilled ? SPILLED : 0) | (p->summary.len > 0 ? HAS_SUMMARY : 0);
+             (p->is_spilled ? SPILLED : 0) | (p->summary.len > 0 ? HAS_SUMMARY : 0) |
+             (p->has_dictionary ? HAS_DICTIONARY : 0);
+    if (p->has_dictionary)
+        *end++ = p->slot;
     if (p->is_compressed)
         end = varint_store(end, p->plain_len);
     if (packed_value_has_hash(p))
@@ -47,6 +57,13 @@ static bool take_length(struct slice *rest, size_t *out)
 
 static bool take_fields(struct slice *rest, unsigned flags, struct packed_value *p)
 {
+    if (flags & HAS_DICTIONARY) {
+        if (!p->is_compressed || rest->len == 0 || rest->data[0] >= RUNS_DICTIONARIES)
+            return false;
+        p->has_dictionary = true;
+        p->slot = rest->data[0];
+        slice_skip(rest, 1);
+    }
     if (p->is_compressed && !take_length(rest, &p->plain_len))
         return false;
     if (flags & (HAS_BODY | SPILLED) && !take_le64(rest, &p->hash))
@@ -111,11 +128,4 @@ int packed_value_copy_tail(struct run_source *s, const struct packed_value *p, u
 {
     memmove(out, p->kept.data, p->kept.len);
     return packed_value_copy(s, p->tail_address, packed_value_rest_len(p), out + p->kept.len);
-}
-
-int packed_value_decompress(const struct packed_value *p, const uint8_t *stored, uint8_t *out)
-{
-    const struct stored_value value = packed_value_stored(p, stored);
-
-    return stored_value_decompress(&value, out);
 }

@@ -8,7 +8,7 @@
  *   a spilled tail       may begin in the row. The rest lies in the value pages of the row's run, directly after the previous one.
  *
  *   row          flags(1), then those of these fields that apply:
- *                plain length (varint), hash of the stored bytes(8), length of the body (varint), its first page (varint),
+ *                slot of the dictionary(1), plain length (varint), hash of the stored bytes(8), length of the body (varint), its first page (varint),
  *                length of the spilled tail (varint), address of its rest(8), length of the summary (varint), the summary,
  *                the bytes of the tail that the row has
  *   value page   id(8), PACKED_PAGE bytes
@@ -20,13 +20,13 @@
 
 #include "base/row_batch.h"
 #include "core/limits.h"
-#include "store/runs/run.h"
+#include "store/runs/runs_format.h"
 
 enum {
     PACKED_PAGE_HEAD = 8,
     PACKED_PAGE = RUN_PAGE - PACKED_PAGE_HEAD,
     PACKED_VALUE_MAX = LIMIT_OBJECT,
-    PACKED_ROW_MAX = 17 + 5 * VARINT_MAX + STORED_SUMMARY_MAX + PACKED_PAGE,
+    PACKED_ROW_MAX = 18 + 5 * VARINT_MAX + STORED_SUMMARY_MAX + PACKED_PAGE,
 };
 
 _Static_assert((int)PACKED_VALUE_MAX == STORED_COMPRESSED_MAX &&
@@ -34,7 +34,8 @@ _Static_assert((int)PACKED_VALUE_MAX == STORED_COMPRESSED_MAX &&
                "a batch holds what a run holds");
 
 struct packed_value {
-    bool is_compressed, is_spilled;
+    bool is_compressed, is_spilled, has_dictionary;
+    uint8_t slot; /* of that dictionary (packed_dictionary.h) */
     size_t plain_len, body_len, tail_len;
     uint64_t hash; /* of a value with a body or a spilled tail */
     uint64_t body_page, tail_address;
@@ -90,14 +91,12 @@ int packed_value_copy(struct run_source *s, uint64_t address, size_t len, uint8_
 int packed_value_copy_tail(struct run_source *s, const struct packed_value *p, uint8_t *out);
 
 static inline struct stored_value packed_value_stored(const struct packed_value *p,
-                                                      const uint8_t *bytes)
+                                                      const uint8_t *bytes, struct dictionary d)
 {
     return (struct stored_value){.plain_len = p->plain_len,
                                  .bytes = slice_of(bytes, packed_value_stored_len(p)),
-                                 .summary = p->summary};
+                                 .summary = p->summary,
+                                 .dictionary = d};
 }
-
-/* Turn the stored bytes of a compressed value into p->plain_len bytes. Errors as of compress_decode(). */
-int packed_value_decompress(const struct packed_value *p, const uint8_t *stored, uint8_t *out);
 
 #endif

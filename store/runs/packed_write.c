@@ -4,6 +4,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "store/runs/packed_dictionary.h"
 
 enum {
     YIELD_BYTES = 32 << 10,
@@ -38,13 +39,26 @@ static int append(struct packed_writer *w, struct slice bytes)
 
 /* New and replaced values. */
 
+bool packed_write_accepts(struct packed_writer *w, const struct stored_value *value)
+{
+    return value->dictionary.id == 0 || packed_dictionary_adopt(w->edit, value->dictionary) >= 0;
+}
+
 struct stored_value packed_write_plan(struct packed_writer *w, bool compresses, struct slice key,
                                       struct slice value)
 {
-    struct stored_value stored =
-        packed_plan_store(compresses ? &w->edit->view->history : NULL, value,
-                          w->summary_len != NULL ? w->summary_len(key, value) : 0, &w->compressed);
+    struct packed_history *history = compresses ? &w->edit->view->history : NULL;
+    const size_t summary_len = w->summary_len != NULL ? w->summary_len(key, value) : 0;
 
+    if (compresses)
+        packed_dictionary_prepare(w->edit, w->may_add_dictionary, w->shares_dictionaries);
+    struct stored_value stored = packed_plan_store(history, value, summary_len, &w->compressed);
+
+    /* Rows of a copy may have taken the last slot since the trial. */
+    if (!packed_write_accepts(w, &stored)) {
+        packed_dictionary_use_commonest(w->edit);
+        stored = packed_plan_store(NULL, value, summary_len, &w->compressed);
+    }
     w->unyielded_bytes += stored_value_is_compressed(&stored) ? value.len : 0;
     if (w->unyielded_bytes >= YIELD_BYTES) {
         w->unyielded_bytes = 0;
@@ -76,6 +90,13 @@ int packed_write_value(struct packed_writer *w, const struct stored_value *value
         return 0;
     if (wants_summary(&p, value->summary.len))
         p.summary = value->summary;
+    if (value->dictionary.id != 0) {
+        int slot = packed_dictionary_adopt(w->edit, value->dictionary);
+
+        ASSERT(slot >= 0 && p.is_compressed);
+        p.has_dictionary = true;
+        p.slot = (uint8_t)slot;
+    }
     p.body_page = w->edit->next_value_page;
     *row = (struct run_row){row->key, packed_value_encode(&p, w->row), RUN_PACKED};
     if (packed_value_body_pages(&p) == 0) {
@@ -172,6 +193,8 @@ int packed_write_row(struct packed_writer *w, const struct runs_range *range,
         w->run.long_values++;
     else
         w->run.saved_bytes += packed_value_saved_bytes(&p);
+    if (p.has_dictionary)
+        w->run.dictionaries |= (uint16_t)(1u << p.slot);
     if (p.is_spilled) {
         err = spill_tail(w, range, &p, kept_len(w, row, &p));
         added.value = packed_value_encode(&p, w->row);

@@ -5,10 +5,11 @@
 
 #include "store/runs/runs_edit.h"
 
-/* The owner zeroes it, sets the first two members, and frees `compressed`. */
+/* The owner zeroes it, sets the first four members, and frees `compressed`. */
 struct packed_writer {
     struct runs_edit *edit;
     size_t (*summary_len)(struct slice key, struct slice value); /* as in struct runs_options */
+    bool shares_dictionaries, may_add_dictionary;
     struct buf compressed;
     uint64_t unyielded_bytes;
     uint64_t body_bytes;    /* of the long bodies that it has stored */
@@ -22,7 +23,10 @@ struct packed_writer {
 struct stored_value packed_write_plan(struct packed_writer *w, bool compresses, struct slice key,
                                       struct slice value);
 
-/* Between runs: pack a new row if that saves space, and store a long body. *large becomes a body that belongs in LMDB_VALUES, or
+/* Can the file hold this value as it is? It then has the value's dictionary. */
+bool packed_write_accepts(struct packed_writer *w, const struct stored_value *value);
+
+/* Between runs, for a value that the file accepts: pack a new row if that saves space, and store a long body. *large becomes a body that belongs in LMDB_VALUES, or
  * empty. The results are valid until the next call on the writer. */
 int packed_write_value(struct packed_writer *w, const struct stored_value *value,
                        struct run_row *row, struct slice *large);

@@ -83,6 +83,9 @@ int runs_value(struct runs_cursor *c, struct slice *value);
 /* The value for a copy: verified, but not decompressed. */
 int runs_stored_value(struct runs_cursor *c, struct stored_value *value);
 
+/* Verify both copies of each dictionary. After -ERR_CORRUPT all rows may still be readable: see runs_repair_dictionaries(). `v` may be NULL. */
+int runs_check_dictionaries(struct runs_view *v);
+
 /* A range, by one of its keys. All zero is the first range of the first table. */
 struct runs_place {
     enum lmdb_db table;

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "store/runs/packed_dictionary.h"
 #include "store/runs/runs_write.h"
 
 enum { YIELD_PAGES = 8, YIELD_DELETES = 256 };
@@ -171,6 +172,22 @@ int runs_edit_retire(struct runs_edit *edit, uint64_t first_id, uint64_t count)
     return err != 0 ? err : buf_append_varint(&edit->retired, count);
 }
 
+/* A count that is too low would delete a dictionary that rows need. */
+static void count_range(struct runs_edit *edit, const struct runs_range *r, int change)
+{
+    const struct runs_values values = runs_range_values(r);
+
+    edit->state.saved_in_runs += (uint64_t)change * values.saved_bytes;
+    for (unsigned slot = 0; values.dictionaries >> slot != 0; slot++) {
+        struct runs_dictionary *d = &edit->state.dictionaries[slot];
+
+        if (!(values.dictionaries >> slot & 1))
+            continue;
+        ASSERT(d->id != 0 && (change > 0 || d->ranges > 0));
+        d->ranges += (uint64_t)change;
+    }
+}
+
 int runs_edit_remove_range(struct runs_edit *edit, enum lmdb_db table, const struct runs_range *r,
                            uint32_t retired)
 {
@@ -181,7 +198,7 @@ int runs_edit_remove_range(struct runs_edit *edit, enum lmdb_db table, const str
     t->runs -= r->count;
     t->bytes -= runs_range_bytes(r);
     t->garbage -= r->garbage;
-    edit->state.saved_in_runs -= runs_range_values(r).saved_bytes;
+    count_range(edit, r, -1);
     runs_range_row_key(table, r, &key);
     int err = defer_row(edit, LMDB_RANGES, run_key_slice(&key), slice_str(""));
 
@@ -205,7 +222,7 @@ int runs_edit_add_range(struct runs_edit *edit, enum lmdb_db table, const struct
     t->runs += r->count;
     t->bytes += runs_range_bytes(r);
     t->garbage += r->garbage;
-    edit->state.saved_in_runs += runs_range_values(r).saved_bytes;
+    count_range(edit, r, 1);
     runs_range_row_key(table, r, &key);
     size_t len = runs_range_encode(r, edit->state.seed, run_key_slice(&key), value);
     int err = defer_row(edit, LMDB_RANGES, run_key_slice(&key), slice_of(value, len));
@@ -223,6 +240,7 @@ int runs_edit_set_large(struct runs_edit *edit, struct slice key, struct slice v
 int runs_edit_clear_values(struct runs_edit *edit)
 {
     edit->clears_values = true;
+    edit->lost_copies[0] = UINT16_MAX; /* they lie in value pages */
     edit->state.saved_in_long_values = 0;
     return defer_row(edit, LMDB_VALUES, slice_str(""), slice_str(""));
 }
@@ -339,8 +357,10 @@ int runs_edit_apply(struct runs_edit *edit)
 
     ASSERT(edit->in_txn && edit->builder.run.rows == 0);
     ASSERT(edit->builder.run.first_page == edit->next_page);
-    int err = apply_rows(edit);
+    int err = packed_dictionary_settle(edit);
 
+    if (err == 0)
+        err = apply_rows(edit);
     if (err == 0)
         err = delete_retired(edit);
     if (err == 0 && edit->clears_values)
@@ -361,6 +381,8 @@ int runs_edit_end(struct runs_edit *edit, int err)
     buf_free(&edit->rows);
     buf_free(&edit->retired);
     buf_free(&edit->emptied);
+    for (int slot = 0; slot < RUNS_DICTIONARIES; slot++)
+        buf_free(&edit->new_dictionaries[slot]);
     run_builder_free(&edit->builder);
     return err;
 }

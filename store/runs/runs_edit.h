@@ -15,6 +15,8 @@ struct runs_edit {
     uint64_t written_bytes, retired_bytes; /* of the pages of runs */
     uint64_t next_page, next_value_page;   /* `state` gets them at the end */
     bool clears_values;
+    struct buf new_dictionaries[RUNS_DICTIONARIES]; /* the bytes of those that have no pages yet */
+    uint16_t lost_copies[RUNS_COPIES]; /* a bit for each slot whose copy must be written again */
 
     struct buf rows; /* varint database, string key, string value; an empty value deletes */
     struct buf
@@ -43,7 +45,7 @@ int runs_edit_store_value_page(struct runs_edit *edit, const uint8_t page[RUN_PA
 /* Delete consecutive pages. */
 int runs_edit_retire(struct runs_edit *edit, uint64_t first_id, uint64_t count);
 
-/* Make the change in the open transaction. */
+/* Make the change in the transaction that is open afterwards. */
 int runs_edit_apply(struct runs_edit *edit);
 
 /* Free the edit's memory, and abort its transaction unless `err` is 0. Returns `err`. */

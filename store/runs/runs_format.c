@@ -2,6 +2,7 @@
 #include "store/runs/runs_format.h"
 
 #include "base/check.h"
+#include "base/compress.h"
 #include "base/err.h"
 #include "base/hash.h"
 
@@ -11,7 +12,8 @@ enum {
     VERSION_COLLECTIONS = 3,
     HAS_VALUES = 0x80,
     CHECKSUM = 8,
-    STATE_HEAD = 25
+    STATE_HEAD = 25,
+    SAVED_BITS = 48,
 };
 
 #define RUN_FIELDS(X)                                                                              \
@@ -74,6 +76,7 @@ struct runs_values runs_range_values(const struct runs_range *r)
         sum.saved_bytes += r->values[i].saved_bytes;
         sum.pages += r->values[i].pages;
         sum.long_values += r->values[i].long_values;
+        sum.dictionaries |= r->values[i].dictionaries;
     }
     return sum;
 }
@@ -110,17 +113,20 @@ static size_t seal(struct slice key, uint8_t *value, const uint8_t *end, uint64_
 
 static uint8_t *store_values(uint8_t *p, const struct runs_values *v)
 {
-    p = store_le64(store_le64(p, v->first_page), v->saved_bytes);
+    ASSERT(v->saved_bytes >> SAVED_BITS == 0);
+    p = store_le64(store_le64(p, v->first_page),
+                   v->saved_bytes | (uint64_t)v->dictionaries << SAVED_BITS);
     return store_le32(store_le32(p, v->pages), v->long_values);
 }
 
 static struct runs_values take_values(struct slice *rest)
 {
     const uint8_t *p = rest->data;
+    const uint64_t both = load_le64(p + 8);
 
     slice_skip(rest, RUNS_VALUES_ENCODED);
-    return (struct runs_values){load_le64(p), load_le64(p + 8), load_le32(p + 16),
-                                load_le32(p + 20)};
+    return (struct runs_values){load_le64(p), both % (UINT64_C(1) << SAVED_BITS), load_le32(p + 16),
+                                load_le32(p + 20), (uint16_t)(both >> SAVED_BITS)};
 }
 
 size_t runs_range_encode(const struct runs_range *r, uint64_t seed, struct slice row_key,
@@ -129,7 +135,8 @@ size_t runs_range_encode(const struct runs_range *r, uint64_t seed, struct slice
     ASSERT(r->count <= RUN_MERGE_MAX && r->lower.len <= RUNS_BOUND_MAX);
     uint8_t *p = store_le32(out + CHECKSUM, r->garbage);
     struct runs_values sum = runs_range_values(r);
-    bool has_values = sum.saved_bytes > 0 || sum.pages > 0 || sum.long_values > 0;
+    bool has_values =
+        sum.saved_bytes > 0 || sum.pages > 0 || sum.long_values > 0 || sum.dictionaries != 0;
 
     *p++ = (uint8_t)(r->count + (has_values ? HAS_VALUES : 0));
     for (const struct run *run = r->runs; run < r->runs + r->count; run++) {
@@ -175,6 +182,39 @@ int runs_range_decode(struct slice row_key, struct slice value, uint64_t seed,
     return 0;
 }
 
+static uint8_t *store_dictionaries(uint8_t *p, const struct runs_state *s)
+{
+    for (unsigned slot = 0; slot < RUNS_DICTIONARIES; slot++) {
+        const struct runs_dictionary *d = &s->dictionaries[slot];
+
+        if (d->id == 0)
+            continue;
+        ASSERT(s->is_packed && d->len <= DICTIONARY_MAX && d->ranges > 0);
+        p = varint_store(varint_store(store_le64(p, d->id), slot), d->len);
+        p = varint_store(varint_store(varint_store(p, d->ranges), d->first_pages[0]),
+                         d->first_pages[1]);
+    }
+    return p;
+}
+
+/* The row has a valid checksum, so anything else at its end is from a later release. */
+static bool take_dictionaries(struct slice rest, struct runs_state *s)
+{
+    memset(s->dictionaries, 0, sizeof s->dictionaries);
+    while (rest.len > 0) {
+        struct runs_dictionary d;
+        uint64_t slot;
+
+        if (!s->is_packed || !take_le64(&rest, &d.id) || !varint_take(&rest, &slot) ||
+            !varint_take(&rest, &d.len) || !varint_take(&rest, &d.ranges) ||
+            !varint_take(&rest, &d.first_pages[0]) || !varint_take(&rest, &d.first_pages[1]) ||
+            slot >= RUNS_DICTIONARIES || d.len == 0 || d.len > DICTIONARY_MAX || d.ranges == 0)
+            return false;
+        s->dictionaries[slot] = d;
+    }
+    return true;
+}
+
 size_t runs_state_encode(const struct runs_state *s, uint8_t out[RUNS_STATE_ENCODED_MAX])
 {
     uint8_t *p = store_le64(store_le64(out + CHECKSUM + 1, s->seed), s->next_page);
@@ -194,7 +234,7 @@ size_t runs_state_encode(const struct runs_state *s, uint8_t out[RUNS_STATE_ENCO
         PACKED_FIELDS(X)
 #undef X
     }
-    return seal(RUNS_STATE_KEY, out, p, 0);
+    return seal(RUNS_STATE_KEY, out, store_dictionaries(p, s), 0);
 }
 
 int runs_state_decode(struct slice value, struct runs_state *out)
@@ -229,7 +269,8 @@ int runs_state_decode(struct slice value, struct runs_state *out)
 #undef X
     if (!whole)
         return -ERR_CORRUPT;
-    return value.len == 0 && out->least_encoding <= RUNS_COMPRESSED ? 0 : -ERR_VERSION;
+    return take_dictionaries(value, out) && out->least_encoding <= RUNS_COMPRESSED ? 0
+                                                                                   : -ERR_VERSION;
 }
 
 void runs_large_describe(struct slice value, uint64_t seed, uint8_t out[RUNS_LARGE_ROW])

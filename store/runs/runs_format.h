@@ -13,9 +13,12 @@
  *
  * Version 2 has packed values. Its state ends with the varints next_value_page, saved_in_runs, saved_in_long_values and
  * least_encoding. A range with packed values has 0x80 added to its count, and each run is followed by first_page(8),
- * saved_bytes(8), pages(4) and long_values(4).
+ * saved_bytes(6), dictionaries(2), pages(4) and long_values(4).
  *
  * Version 3 is version 2 with a sixth table, LMDB_COLLECTIONS, which is always complete.
+ *
+ * From version 2 on, the state may end with dictionaries (packed_dictionary.h). Each is id(8), and the varints slot, len, ranges and
+ * first_pages. A release without dictionaries refuses such a state.
  *
  * A range holds the keys whose first RUNS_BOUND_MAX bytes are above `lower` and at most `upper`. Its checksum covers both,
  * so a missing range shows. */
@@ -30,11 +33,14 @@ enum {
     RUNS_BOUND_MAX = RUN_KEY_MAX - 1, /* LMDB's keys have no more room beside the table */
     RUN_ENCODED = 52,
     RUNS_VALUES_ENCODED = 24,
+    RUNS_DICTIONARIES = 16,
+    RUNS_COPIES = 2, /* of a dictionary */
     RUNS_LARGE_ROW = 12,
     RUNS_RANGE_HEAD = 13,
     RUNS_RANGE_ENCODED_MAX =
         RUNS_RANGE_HEAD + RUN_MERGE_MAX * (RUN_ENCODED + RUNS_VALUES_ENCODED) + RUNS_BOUND_MAX,
-    RUNS_STATE_ENCODED_MAX = 25 + 4 * VARINT_MAX + RUNS_TABLES * (6 * VARINT_MAX + RUN_KEY_MAX),
+    RUNS_STATE_ENCODED_MAX = 25 + 4 * VARINT_MAX + RUNS_TABLES * (6 * VARINT_MAX + RUN_KEY_MAX) +
+                             RUNS_DICTIONARIES * (11 + 3 * VARINT_MAX),
 };
 
 #define RUNS_STATE_KEY slice_of("\xff", 1)
@@ -53,6 +59,13 @@ enum runs_encoding {
     RUNS_COMPRESSED, /* and packed */
 };
 
+struct runs_dictionary {
+    uint64_t id; /* as in struct dictionary; 0: the slot is free */
+    uint64_t len;
+    uint64_t ranges; /* that have a row which needs it */
+    uint64_t first_pages[RUNS_COPIES];
+};
+
 struct runs_state {
     uint64_t seed;      /* of all hashes */
     uint64_t next_page; /* an id that a range has used is never used again */
@@ -63,6 +76,7 @@ struct runs_state {
     /* The bytes that compression saves. The first counts replaced rows too. The second is for the values with a long body. */
     uint64_t saved_in_runs, saved_in_long_values;
     uint64_t least_encoding; /* with which a value may have been written */
+    struct runs_dictionary dictionaries[RUNS_DICTIONARIES];
 };
 
 /* The packed values of one run. Lookups do not need this. */
@@ -70,7 +84,8 @@ struct runs_values {
     uint64_t first_page;  /* of its spilled tails */
     uint64_t saved_bytes; /* its part of saved_in_runs */
     uint32_t pages;
-    uint32_t long_values; /* its rows with a long body */
+    uint32_t long_values;  /* its rows with a long body */
+    uint16_t dictionaries; /* a bit for each slot that its rows name */
 };
 
 struct runs_range {

@@ -5,7 +5,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
-#include "store/runs/runs_view.h"
+#include "store/runs/packed_dictionary.h"
+#include "store/runs/runs_write.h"
 
 #include <stdlib.h>
 
@@ -43,6 +44,8 @@ struct salvage {
     struct slice description;   /* of that large value */
     struct packed_value packed; /* or this */
     uint64_t page_id;
+    struct dictionary dictionaries[RUNS_DICTIONARIES]; /* none for one that is lost */
+    uint8_t dictionary_bytes[RUNS_DICTIONARIES][DICTIONARY_MAX];
 };
 
 static struct slice end_of_runs(const struct salvage *s)
@@ -108,6 +111,16 @@ static bool read_stored(struct salvage *s, struct slice key, uint8_t *out)
     return packed_is_sound(s);
 }
 
+static int decompress(const struct salvage *s, const uint8_t *stored, uint8_t *out)
+{
+    const struct packed_value *p = &s->packed;
+    const struct stored_value value = packed_value_stored(
+        p, stored, p->has_dictionary ? s->dictionaries[p->slot] : (struct dictionary){0});
+
+    return p->has_dictionary && value.dictionary.id == 0 ? -ERR_CORRUPT
+                                                         : stored_value_decompress(&value, out);
+}
+
 /* Append the value of a RUN_PACKED row. After -ERR_CORRUPT, `out` has what is left of it. */
 static int unpack(struct salvage *s, struct slice key, struct slice row, bool corrects,
                   struct buf *out)
@@ -130,7 +143,7 @@ static int unpack(struct salvage *s, struct slice key, struct slice row, bool co
     sound = sound || (corrects && bitflip_correct_hashed(stored, s->value.len, 0, checksum));
     memset(mempcpy(plain, stored, s->value.len), 0, packed_value_saved_bytes(p));
     buf_filled(out, p->plain_len);
-    err = p->is_compressed ? packed_value_decompress(p, stored, plain) : 0;
+    err = p->is_compressed ? decompress(s, stored, plain) : 0;
     free(stored);
     if (!sound && p->summary.len > 0)
         memcpy(plain, p->summary.data, p->summary.len);
@@ -322,6 +335,41 @@ static void merge_range(struct salvage *s)
     }
 }
 
+/* Dictionaries. */
+
+static bool recover_dictionary(struct salvage *s, const struct runs_dictionary *d, uint8_t *out)
+{
+    bool found = false;
+    uint8_t checksum[8], spare[DICTIONARY_MAX];
+
+    for (unsigned copy = 0; copy < RUNS_COPIES; copy++) {
+        bool is_sound = packed_dictionary_read(&s->source, d, copy, found ? spare : out) == 0;
+
+        s->sink->damaged |= !is_sound;
+        found |= is_sound;
+    }
+    for (unsigned copy = 0; !found && copy < RUNS_COPIES; copy++) {
+        packed_dictionary_read(&s->source, d, copy, out);
+        store_le64(checksum, d->id);
+        found = bitflip_correct_hashed(out, d->len, 0, checksum);
+    }
+    return found;
+}
+
+static void recover_dictionaries(struct salvage *s)
+{
+    for (unsigned slot = 0; slot < RUNS_DICTIONARIES; slot++) {
+        const struct runs_dictionary *d = &s->state.dictionaries[slot];
+
+        if (d->id == 0)
+            continue;
+        /* The protocol allows them, then. Without one, the rows might not fit on the disk again. */
+        runs_allow_dictionaries(true);
+        if (recover_dictionary(s, d, s->dictionary_bytes[slot]))
+            s->dictionaries[slot] = dictionary_of(slice_of(s->dictionary_bytes[slot], d->len));
+    }
+}
+
 /* The rows of LMDB_RANGES. */
 
 static bool decode_state(void *arg)
@@ -403,6 +451,8 @@ int runs_salvage(struct lmdb_salvage *file, enum lmdb_db table, struct salvage_s
 
     sink->is_packed = s->has_state && s->state.is_packed;
     s->source = (struct run_source){.page = read_page, .seed = s->state.seed};
+    if (err == 0 && s->has_state)
+        recover_dictionaries(s);
     if (err == 0)
         err = s->has_state ? lmdb_salvage_scan(file, LMDB_RANGES, salvage_range, s) : -ERR_CORRUPT;
     if (err == 0 && s->runs_found != s->state.tables[s->table].runs)

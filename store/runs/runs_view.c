@@ -103,14 +103,26 @@ static int load_state(struct runs_view *v)
     return 0;
 }
 
+/* Most of the cache of ranges is never touched, and a trainer's samples are only in a file with documents. */
+static struct runs_view *allocate_view(bool is_writer)
+{
+    struct runs_view *v = malloc(sizeof *v + (is_writer ? sizeof *v->trainer : 0));
+
+    if (v == NULL)
+        return NULL;
+    memset(v, 0, offsetof(struct runs_view, pages) + sizeof v->pages);
+    if (is_writer)
+        packed_trainer_reset(v->trainer);
+    return v;
+}
+
 static int open_view(struct lmdb_env *e, struct lmdb_run_trees *trees, void **memory,
                      struct runs_view **out)
 {
     struct runs_view *v = *memory;
 
-    /* Most of the cache of ranges is never touched. */
-    if (v == NULL && (v = *memory = malloc(sizeof *v)) != NULL)
-        memset(v, 0, offsetof(struct runs_view, pages) + sizeof v->pages);
+    if (v == NULL)
+        v = *memory = allocate_view(trees == NULL);
     if (v == NULL)
         return -ERR_NOMEM;
     v->env = e;

@@ -43,6 +43,7 @@ struct runs_view {
             const uint8_t *bytes;
         } pages[RUNS_WRITER_PAGES]; /* the writer's last ones */
     };
+    struct packed_trainer trainer[]; /* the writer has one */
 };
 
 /* It changes whenever the rows or their addresses may have. */

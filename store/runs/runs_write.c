@@ -498,6 +498,8 @@ int runs_begin(struct runs_batch **out, struct lmdb_env *e, const struct runs_op
     }
     b->packed.edit = &b->edit;
     b->packed.summary_len = options->summary_len;
+    b->packed.shares_dictionaries = options->shares_dictionaries;
+    b->packed.may_add_dictionary = options->space == RUNS_SPACE_AMPLE;
     if (options->encoding != RUNS_UNPACKED && !b->edit.state.is_packed) {
         b->edit.state.is_packed = true;
         if (b->edit.state.tables[LMDB_DATA].runs == 0)
@@ -563,7 +565,7 @@ void runs_put_stored(struct runs_batch *b, enum lmdb_db table, struct slice key,
     struct slice bytes = value->bytes;
 
     if (stored_value_is_compressed(value) && b->options.encoding == RUNS_COMPRESSED &&
-        has_long_rows(table))
+        has_long_rows(table) && packed_write_accepts(&b->packed, value))
         b->compressed = value;
     else if (b->error == 0)
         b->error = stored_value_expand(value, &b->expanded, &bytes);

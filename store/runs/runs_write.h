@@ -26,7 +26,13 @@ struct runs_options {
     enum runs_space space;
     enum runs_encoding encoding;  /* more than RUNS_UNPACKED raises a file of version 1 */
     runs_summary_fn *summary_len; /* NULL: no row gets a summary */
+    /* The file may take a dictionary of another one that this thread writes with this option. A dictionary holds parts of values, so
+     * all those files must belong to one database. */
+    bool shares_dictionaries;
 };
+
+/* For the whole process, once PROTOCOL_DICTIONARIES is in force. Until then no file gets a dictionary. */
+void runs_allow_dictionaries(bool allows);
 
 struct runs_batch;
 
@@ -98,6 +104,9 @@ int runs_release_pages(struct lmdb_env *e);
  * may shrink. No row changes. It advances *from, and adds the bytes read to *bytes. The last step raises `least_encoding`. */
 int runs_recode(struct lmdb_env *e, const struct runs_options *options, struct run_key *from,
                 uint64_t *bytes);
+
+/* Outside of a transaction: replace each damaged copy of a dictionary. A shortage is no error. -ERR_CORRUPT if both are lost. */
+int runs_repair_dictionaries(struct lmdb_env *e);
 
 /* Over all tables. */
 struct runs_stats {

@@ -648,6 +648,11 @@ static int verify_end(struct snapshot *s, const struct vnode_meta *meta)
         if (rc != SNAPSHOT_END)
             return rc;
     }
+    struct runs_view *runs;
+    int err = runs_reader(s->env, &runs);
+
+    if (err != 0 || (err = runs_check_dictionaries(runs)) != 0)
+        return err == -ERR_CORRUPT ? SNAPSHOT_BAD_END : err;
     uint64_t counted = mixed_table_count(mixed_table_of(s->env, LMDB_EXPIRY)) +
                        mixed_table_count(mixed_table_of(s->env, LMDB_TOMBS));
 

@@ -47,7 +47,7 @@ enum snapshot_finding {
     SNAPSHOT_BAD_LEAF, /* its rows are sound and do not add up to it; *bad is where it begins */
     SNAPSHOT_BAD_TIME, /* all of that is sound, but an index by time lacks the row at *bad, or its summary is wrong */
     SNAPSHOT_END,    /* there is no such leaf; what lies between all rows is sound, too */
-    SNAPSHOT_BAD_END /* likewise, but an index by time has too many rows, or a hint is damaged */
+    SNAPSHOT_BAD_END /* likewise, but an index by time has too many rows, or a hint or one copy of a dictionary is damaged */
 };
 
 /* Read all rows of leaf `index`, verify their checksums, look them up in the indexes by time, and compare their

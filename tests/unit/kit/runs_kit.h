@@ -24,7 +24,7 @@
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
-enum { LARGE_MAX = 12000, VALUE_MAX = 40000, MAP_BYTES = 1 << 30 };
+enum { LARGE_MAX = 12000, VALUE_MAX = 40000, MAP_BYTES = 1 << 30, WORDS = 200, WORD_LEN = 24 };
 
 enum key_shape { KEYS_HASHED, KEYS_SEQUENTIAL, KEYS_LONG, KEYS_SHORT };
 
@@ -44,6 +44,9 @@ static struct runs_kit {
     struct table tables[RUNS_MIXED_TABLES];
     uint32_t last_version;
     bool has_documents; /* more values are long, and they shrink by different amounts */
+    /* Not 0: most values are text, whose vocabulary changes after so many versions. They hardly shrink without a dictionary. */
+    uint32_t vocabulary_versions, vocabularies;
+    bool copies_text; /* some of it arrives compressed, with its vocabulary as the dictionary */
 } kit;
 
 /* The program defines these calls itself, so that a file's seed replays and no sync waits for the disk. */
@@ -56,11 +59,13 @@ ssize_t getrandom(void *out, size_t len, unsigned flags)
     return (ssize_t)len;
 }
 
+#ifndef RUNS_KIT_HAS_RECORDER
 int fdatasync(int fd)
 {
     (void)fd;
     return 0;
 }
+#endif
 
 static inline uint32_t number_from_env(const char *name)
 {
@@ -81,6 +86,7 @@ static inline int set_up(void **state)
     (void)state;
     log_setup("test", LOG_ERROR);
     kit = (struct runs_kit){.options = {.txn_bytes = 256 << 10, .batch_bytes = 1 << 20}};
+    runs_allow_dictionaries(false);
     rand_seed(&kit.rand, number_from_env("SEED"));
     file_path(kit.dir, "%s/store-runs-XXXXXX", tmp != NULL ? tmp : "/tmp");
     ASSERT(mkdtemp(kit.dir) != NULL && lmdb_env_create(&kit.env, kit.dir) == 0);
@@ -120,6 +126,14 @@ static inline void use_compression(void)
     kit.options.summary_len = summary_len_of;
     kit.has_documents = true;
     kit.options.encoding = RUNS_COMPRESSED;
+}
+
+static inline void use_dictionaries(uint32_t vocabulary_versions, uint32_t vocabularies)
+{
+    use_compression();
+    runs_allow_dictionaries(true);
+    kit.vocabulary_versions = vocabulary_versions;
+    kit.vocabularies = vocabularies;
 }
 
 /* Keys and values. */
@@ -174,6 +188,33 @@ static inline struct table *add_table(enum lmdb_db db, enum key_shape shape, uin
     return t;
 }
 
+static inline bool is_text(const struct table *t, uint32_t version)
+{
+    return kit.vocabulary_versions != 0 && t->db == LMDB_DATA && version % 8 != 0;
+}
+
+/* Valid until the next call. */
+static inline struct slice vocabulary_of(uint32_t version)
+{
+    static uint8_t words[WORDS * WORD_LEN];
+    static uint32_t last = UINT32_MAX;
+    const uint32_t number = version / kit.vocabulary_versions % kit.vocabularies;
+
+    for (uint32_t i = 0; number != last && i < sizeof words; i++)
+        words[i] = (uint8_t)('0' + hash64_seed(&i, sizeof i, number) % 48);
+    last = number;
+    return slice_of(words, sizeof words);
+}
+
+static inline void write_text(uint32_t version, uint8_t *out, size_t len)
+{
+    const uint8_t *words = vocabulary_of(version).data;
+
+    for (size_t at = 0; at < len; at += WORD_LEN)
+        memcpy(out + at, words + hash64_seed(&at, sizeof at, version) % WORDS * WORD_LEN,
+               min_u64(len - at, WORD_LEN));
+}
+
 static inline size_t value_len_of(const struct table *t, uint32_t version)
 {
     uint64_t h = hash64(&version, sizeof version), size = h >> 8;
@@ -184,6 +225,8 @@ static inline size_t value_len_of(const struct table *t, uint32_t version)
 
     if (kit.has_documents && t->db == LMDB_DATA && h % 64 >= 48)
         len = size % (VALUE_MAX >> h % 4 * 3 / 2);
+    if (is_text(t, version) && h % 64 < 60)
+        len = 300 + size % 1200;
     return t->value_len != 0    ? t->value_len
            : t->db == LMDB_DATA ? len
                                 : min_u64(len, RUN_VALUE_MAX);
@@ -203,6 +246,8 @@ static inline struct slice value_of(const struct table *t, uint32_t version)
         rand_seed(&r, version);
     for (size_t at = 0; at + 8 <= noise; at += 8)
         store_le64(bytes + at, rand_next(&r));
+    if (is_text(t, version))
+        write_text(version, bytes, len);
     store_le32(bytes, version);
     return slice_of(bytes, len);
 }
@@ -223,6 +268,36 @@ struct changes {
     uint32_t from, to, stride, delete_percent;
 };
 
+/* A value of text as another file would have stored it. Valid until the next call. */
+static inline struct stored_value copied_text(const struct table *t, uint32_t version)
+{
+    static uint8_t bytes[VALUE_MAX];
+    const struct slice value = value_of(t, version);
+    const struct dictionary d = dictionary_of(vocabulary_of(version));
+    const size_t prefix = STORED_PLAIN_PREFIX;
+    size_t len = value.len < PACKED_VALUE_MIN
+                     ? 0
+                     : compress_encode_with(d, slice_of(value.data + prefix, value.len - prefix),
+                                            mempcpy(bytes, value.data, prefix), value.len / 2);
+
+    return len == 0 ? stored_value_plain(value)
+                    : (struct stored_value){.plain_len = value.len,
+                                            .bytes = slice_of(bytes, prefix + len),
+                                            .dictionary = d};
+}
+
+static inline void put_version(struct runs_batch *b, const struct table *t, uint32_t k,
+                               uint32_t version)
+{
+    if (kit.copies_text && is_text(t, version) && version % 3 != 0) {
+        const struct stored_value value = copied_text(t, version);
+
+        runs_put_stored(b, t->db, t->keys[k], &value);
+    } else {
+        runs_put(b, t->db, t->keys[k], value_of(t, version));
+    }
+}
+
 /* Advances c->from as far as the batch has room. */
 static inline void add_changes(struct runs_batch *b, struct table *t, struct changes *c)
 {
@@ -230,7 +305,7 @@ static inline void add_changes(struct runs_batch *b, struct table *t, struct cha
         uint32_t version = draw(100) < c->delete_percent ? 0 : ++kit.last_version;
 
         if (version != 0)
-            runs_put(b, t->db, t->keys[c->from], value_of(t, version));
+            put_version(b, t, c->from, version);
         else
             runs_delete(b, t->db, t->keys[c->from]);
         runs_count(b, t->db, (version != 0) - (t->versions[c->from] != 0));
@@ -258,6 +333,24 @@ static inline struct runs_view *newest_view(void)
     lmdb_reader_reset(kit.env);
     ASSERT(runs_reader(kit.env, &v) == 0 && v != NULL);
     return v;
+}
+
+static inline uint32_t count_dictionaries(const struct runs_view *v)
+{
+    uint32_t count = 0;
+
+    for (int slot = 0; slot < RUNS_DICTIONARIES; slot++)
+        count += v->state.dictionaries[slot].id != 0;
+    return count;
+}
+
+/* The next read must find its dictionary in the file. */
+static inline void forget_dictionaries(void)
+{
+    static uint64_t next;
+
+    for (int i = 0; i < DICTIONARIES_CACHED; i++, next++)
+        dictionary_keep(dictionary_of(slice_of(&next, sizeof next)));
 }
 
 static inline int check_get(struct runs_view *v, const struct table *t, uint32_t k)

@@ -122,11 +122,12 @@ static void random_values_are_seldom_tried_and_text_among_them_shrinks(void **st
     (void)state;
     for (size_t i = 0; i < 1000; i++) {
         assert_int_equal(
-            packed_plan_compress(&history, slice_of(noise + 1000 * i, 1000), &scratch).len, 1000);
+            packed_plan_compress(&history, slice_of(noise + 1000 * i, 1000), &scratch).bytes.len,
+            1000);
         tried += scratch.capacity > 0;
         if (i % 50 == 0)
-            assert_in_range(packed_plan_compress(&history, slice_of(text, 1000), &scratch).len, 1,
-                            500);
+            assert_in_range(
+                packed_plan_compress(&history, slice_of(text, 1000), &scratch).bytes.len, 1, 500);
         buf_free(&scratch);
     }
     assert_in_range(tried, 1, 30);
@@ -209,7 +210,7 @@ static void a_compressed_value_gives_its_first_bytes_without_decompression(void 
 static void an_unknown_flag_is_no_damage(void **state)
 {
     (void)state;
-    assert_int_equal(packed_value_decode(slice_str("\x11row"), &(struct packed_value){0}),
+    assert_int_equal(packed_value_decode(slice_str("\x21row"), &(struct packed_value){0}),
                      -ERR_VERSION);
 }
 
@@ -241,7 +242,8 @@ static void a_forged_length_is_an_error(void **state)
         0, 1, 999, 1001, PACKED_VALUE_MAX, PACKED_VALUE_MAX + 1, UINT64_MAX, 1000};
     struct buf scratch = {0};
     struct slice value,
-        stored = packed_plan_compress(&(struct packed_history){0}, slice_of(text, 1000), &scratch);
+        stored =
+            packed_plan_compress(&(struct packed_history){0}, slice_of(text, 1000), &scratch).bytes;
     uint8_t row[PACKED_ROW_MAX] = {1};
 
     (void)state;

@@ -6,6 +6,7 @@
 struct shape {
     uint64_t ranges, pages, most_runs, most_depth;
     uint64_t large, value_pages, saved_bytes;
+    uint64_t users[RUNS_DICTIONARIES], dictionaries;
 };
 
 /* The ranges must cover all keys, and add up to the table's sizes. */
@@ -26,6 +27,8 @@ static void check_ranges(struct runs_view *v, enum lmdb_db db, struct shape *sha
         shape->ranges++;
         shape->value_pages += runs_range_values(&r).pages;
         shape->saved_bytes += runs_range_values(&r).saved_bytes;
+        for (int slot = 0; slot < RUNS_DICTIONARIES; slot++)
+            shape->users[slot] += runs_range_values(&r).dictionaries >> slot & 1;
         shape->most_runs = max_u64(shape->most_runs, r.count);
         for (uint32_t i = 0; i < r.count; i++) {
             shape->pages += r.runs[i].pages;
@@ -47,6 +50,7 @@ static void count_bodies(struct runs_view *v, struct shape *shape)
         struct packed_value p = {0};
 
         ASSERT(row->kind != RUN_PACKED || packed_value_decode(row->value, &p) == 0);
+        ASSERT(!p.has_dictionary || runs_range_values(&c.range).dictionaries >> p.slot & 1);
         size_t pages = packed_value_body_pages(&p);
 
         shape->large += row->kind == RUN_LARGE || (p.body_len > 0 && pages == 0);
@@ -54,6 +58,19 @@ static void count_bodies(struct runs_view *v, struct shape *shape)
         saved += pages > 0 ? packed_value_saved_bytes(&p) : 0;
     }
     assert_int_equal(v->state.saved_in_long_values, saved);
+}
+
+static void count_dictionary_pages(struct runs_view *v, struct shape *shape)
+{
+    for (int slot = 0; slot < RUNS_DICTIONARIES; slot++) {
+        const struct runs_dictionary *d = &v->state.dictionaries[slot];
+
+        assert_int_equal(d->ranges, shape->users[slot]);
+        shape->pages += (d->len + PACKED_PAGE - 1) / PACKED_PAGE;
+        shape->value_pages += (d->len + PACKED_PAGE - 1) / PACKED_PAGE;
+    }
+    shape->dictionaries = count_dictionaries(v);
+    assert_int_equal(runs_check_dictionaries(v), 0);
 }
 
 /* After a batch that has succeeded, the file has no row that nothing refers to. */
@@ -69,6 +86,7 @@ static struct shape check_no_leak(void)
         check_ranges(v, db, &shape);
     if (v->state.is_packed)
         count_bodies(v, &shape);
+    count_dictionary_pages(v, &shape);
     for (uint32_t k = 0; !v->state.is_packed && k < data->count; k++)
         shape.large +=
             data->versions[k] != 0 && value_len_of(data, data->versions[k]) > RUN_VALUE_MAX;
@@ -228,9 +246,12 @@ static void write_under_a_reader(struct shape *most)
 
             most->ranges = max_u64(most->ranges, now.ranges);
             most->most_depth = max_u64(most->most_depth, now.most_depth);
+            most->dictionaries = max_u64(most->dictionaries, now.dictionaries);
         }
         if (draw(10) == 0)
             merge_random_range();
+        if (kit.copies_text)
+            forget_dictionaries();
         check_sample(v, &old);
     }
     free(old.versions);
@@ -258,6 +279,7 @@ static void run_model(enum key_shape data_keys)
     }
     check_everything();
     assert_true(most.ranges >= RUNS_MIXED_TABLES + 4 && most.most_depth >= 2);
+    assert_int_equal(most.dictionaries, kit.copies_text ? RUNS_DICTIONARIES : 0);
 }
 
 static void random_batches_of_hashed_keys_match_the_model(void **state)
@@ -277,6 +299,38 @@ static void random_batches_of_compressible_values_match_the_model(void **state)
     (void)state;
     kit.has_documents = true;
     run_model(KEYS_HASHED);
+}
+
+static void random_batches_with_more_dictionaries_than_slots_match_the_model(void **state)
+{
+    (void)state;
+    use_dictionaries(200, 40);
+    kit.copies_text = true;
+    run_model(KEYS_HASHED);
+}
+
+static void clearing_a_table_keeps_only_the_dictionaries_of_its_own_batch(void **state)
+{
+    struct table *t = add_table(LMDB_DATA, KEYS_HASHED, 300, 0);
+    struct runs_batch *b;
+
+    (void)state;
+    use_dictionaries(200, 40);
+    kit.copies_text = true;
+    flush(t, (struct changes){0, t->count, 1, 0});
+    assert_int_equal(check_no_leak().dictionaries, 2);
+    /* The first round uses an old dictionary and a new one. */
+    for (uint32_t rows = t->count, round = 0; round < 2; round++, rows = 0) {
+        assert_int_equal(runs_begin(&b, kit.env, &kit.options), 0);
+        runs_clear(b, t->db);
+        memset(t->versions, 0, t->count * sizeof *t->versions);
+        kit.last_version += 50;
+        add_changes(b, t, &(struct changes){0, rows, 2, 0});
+        forget_dictionaries();
+        assert_true(runs_finish(b, 0) == 0 && lmdb_write_commit(kit.env) == 0);
+        assert_in_range(check_no_leak().dictionaries, rows > 0 ? 2 : 0, rows > 0 ? 3 : 0);
+        check_everything();
+    }
 }
 
 static void clearing_a_table_keeps_only_the_packed_values_of_its_own_batch(void **state)
@@ -435,6 +489,8 @@ int main(void)
         TEST(random_batches_of_hashed_keys_match_the_model),
         TEST(random_batches_of_the_longest_keys_match_the_model),
         TEST(random_batches_of_compressible_values_match_the_model),
+        TEST(random_batches_with_more_dictionaries_than_slots_match_the_model),
+        TEST(clearing_a_table_keeps_only_the_dictionaries_of_its_own_batch),
         TEST(clearing_a_table_keeps_only_the_packed_values_of_its_own_batch),
         TEST(a_range_with_the_most_runs_still_takes_changes),
         TEST(an_aborted_creation_leaves_a_file_without_runs),

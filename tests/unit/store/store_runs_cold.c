@@ -133,11 +133,35 @@ static void the_pages_of_a_packed_value_are_fetched_together(void **state)
     }
 }
 
+static void a_cold_dictionary_is_fetched_once_and_takes_no_page_fault(void **state)
+{
+    struct table *t = add_table(LMDB_DATA, KEYS_HASHED, 3, 1000);
+    int fetches[2] = {0}, err;
+
+    (void)state;
+    use_dictionaries(UINT32_MAX, 1);
+    kit.copies_text = true;
+    flush(t, (struct changes){0, t->count, 1, 0});
+    assert_int_equal(fsync(lmdb_env_fd(kit.env)), 0);
+    struct runs_view *v = newest_view();
+
+    assert_int_equal(scrub(v, t), 0);
+    forget_dictionaries();
+    for (uint32_t k = 0; k < 2; k++) {
+        for (evict(v); (err = try_read(v, t, k, false)) == -ERR_COLD; fetch_misses())
+            assert_in_range(++fetches[k], 1, 4);
+        assert_int_equal(err, 0);
+    }
+    assert_true(fetches[0] > fetches[1]);
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {TEST(a_cold_read_takes_no_page_fault),
-                                       TEST(the_pages_of_a_packed_value_are_fetched_together),
-                                       TEST(a_flush_fetches_the_filters_of_its_next_ranges)};
+    const struct CMUnitTest tests[] = {
+        TEST(a_cold_read_takes_no_page_fault),
+        TEST(the_pages_of_a_packed_value_are_fetched_together),
+        TEST(a_cold_dictionary_is_fetched_once_and_takes_no_page_fault),
+        TEST(a_flush_fetches_the_filters_of_its_next_ranges)};
 
     setenv("TMPDIR", "/var/tmp", 1); /* on a disk */
     return cmocka_run_group_tests(tests, NULL, NULL);

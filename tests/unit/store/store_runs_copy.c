@@ -106,6 +106,71 @@ static void so_has_a_copy_of_the_longest_keys(void **state)
     check_copies(KEYS_LONG);
 }
 
+static void a_receiver_adopts_dictionaries_only_if_the_protocol_allows_them(void **state)
+{
+    (void)state;
+    use_dictionaries(700, 40);
+    kit.copies_text = true;
+    struct table *t = add_table(LMDB_DATA, KEYS_HASHED, 2000, 1000);
+
+    flush(t, (struct changes){0, t->count, 2, 0});
+    flush(t, (struct changes){1, t->count, 2, 0});
+    const uint64_t saved = runs_measure(kit.env).saved_bytes;
+
+    forget_dictionaries();
+    copy_onto_itself(t);
+    assert_true(count_dictionaries(newest_view()) >= 3);
+    assert_true(runs_measure(kit.env).saved_bytes > saved * 3 / 4);
+    runs_allow_dictionaries(false);
+    copy_onto_itself(t);
+    assert_int_equal(count_dictionaries(newest_view()), 0);
+}
+
+/* Returns the length of a batch of text, after checking its rows. */
+static size_t write_text_batch(uint32_t rows, struct buf *out)
+{
+    const struct table t = {.db = LMDB_DATA, .value_len = 1000};
+    struct row_batch_writer w;
+    struct buf scratch = {0};
+    struct stored_value value;
+    struct slice key, plain;
+    struct row_batch b;
+    uint8_t number[8];
+
+    buf_clear(out);
+    row_batch_begin(&w, out);
+    for (uint32_t i = 0; i < rows; i++) {
+        value = copied_text(&t, 8 * i + 1);
+        store_be64(number, i);
+        row_batch_add(&w, slice_of(number, sizeof number), &value);
+    }
+    assert_int_equal(row_batch_end(&w), 0);
+    forget_dictionaries();
+    assert_true(row_batch_open(&b, buf_slice(out)) == 0 && b.rows == rows);
+    for (uint32_t i = 0; i < rows; i++) {
+        assert_true(row_batch_next(&b, &key, &value));
+        assert_int_equal(stored_value_expand(&value, &scratch, &plain), 0);
+        assert_true(slice_equal(plain, value_of(&t, 8 * i + 1)));
+    }
+    buf_free(&scratch);
+    return buf_len(out);
+}
+
+static void a_batch_holds_only_the_dictionaries_that_pay(void **state)
+{
+    struct buf bytes = {0};
+
+    (void)state;
+    use_dictionaries(8, 1);
+    assert_in_range(write_text_batch(2, &bytes), 2000, 2100);
+    assert_in_range(write_text_batch(1000, &bytes), 1, 300 << 10);
+    kit.vocabularies = 3;
+    assert_in_range(write_text_batch(1000, &bytes), 1, 330 << 10);
+    kit.vocabularies = ROW_BATCH_DICTIONARIES + 8;
+    assert_in_range(write_text_batch(2000, &bytes), 1, 1200 << 10);
+    buf_free(&bytes);
+}
+
 static void a_copy_writes_each_page_once(void **state)
 {
     struct table *t = add_table(LMDB_DATA, KEYS_HASHED, 20000, 100);
@@ -157,11 +222,69 @@ static void a_damaged_or_forged_batch_is_refused(void **state)
     assert_int_equal(open_sealed(BYTES("\x7f")), -ERR_VERSION);
 }
 
+/* A row under this key, with these bytes in the place of its dictionary. */
+static void append_forged_row(struct buf *body, char key, struct slice dictionary)
+{
+    const struct stored_value value =
+        copied_text(&(struct table){.db = LMDB_DATA, .value_len = 1000}, 1);
+
+    buf_append_string(body, slice_of(&key, 1));
+    buf_append(body, dictionary.data, dictionary.len);
+    buf_append_varint(body, value.plain_len);
+    buf_append_string(body, slice_str(""));
+    buf_append_string(body, value.bytes);
+}
+
+static int open_two_rows(struct slice first, struct slice second)
+{
+    struct buf body = {0};
+
+    buf_append(&body, "\1", 1);
+    append_forged_row(&body, 'a', first);
+    append_forged_row(&body, 'b', second);
+    int err = open_sealed(buf_slice(&body));
+
+    buf_free(&body);
+    return err;
+}
+
+static void a_forged_dictionary_is_refused(void **state)
+{
+    static uint8_t too_long[4 + DICTIONARY_MAX] = {2};
+    struct buf scratch = {0};
+    struct slice plain;
+
+    (void)state;
+    use_dictionaries(8, 1);
+    assert_int_equal(open_two_rows(BYTES("\2\1x"), BYTES("\1")), 0);
+    assert_int_equal(open_two_rows(BYTES("\2\1x"), BYTES("\4\1y")), 0);
+    assert_int_equal(open_two_rows(BYTES("\1"), BYTES("\2\1x")), -ERR_CORRUPT);
+    assert_int_equal(open_two_rows(BYTES("\2\1x"), BYTES("\2\1y")), -ERR_CORRUPT);
+    assert_int_equal(open_two_rows(BYTES("\2\1x"), BYTES("\3")), -ERR_CORRUPT);
+    assert_int_equal(open_two_rows(BYTES("\4\1x"), BYTES("")), -ERR_CORRUPT);
+    assert_int_equal(open_two_rows(BYTES("\2\0"), BYTES("")), -ERR_CORRUPT);
+    varint_store(too_long + 1, DICTIONARY_MAX + 1);
+    assert_int_equal(open_two_rows(slice_of(too_long, sizeof too_long), BYTES("")), -ERR_CORRUPT);
+
+    struct stored_value value = copied_text(&(struct table){.db = LMDB_DATA, .value_len = 1000}, 1);
+    const uint64_t id = value.dictionary.id;
+
+    assert_int_equal(stored_value_expand(&value, &scratch, &plain), 0);
+    value.dictionary = dictionary_of(BYTES("\x37\xa4\x30\xec with malformed tables"));
+    assert_int_equal(stored_value_expand(&value, &scratch, &plain), -ERR_CORRUPT);
+    value.dictionary.id = id; /* the cached one must not stand in for it */
+    assert_int_equal(stored_value_expand(&value, &scratch, &plain), -ERR_CORRUPT);
+    buf_free(&scratch);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(a_copy_has_every_row_in_the_encoding_of_its_receiver),
         TEST(so_has_a_copy_of_the_longest_keys),
+        TEST(a_receiver_adopts_dictionaries_only_if_the_protocol_allows_them),
+        TEST(a_batch_holds_only_the_dictionaries_that_pay),
+        TEST(a_forged_dictionary_is_refused),
         TEST(a_copy_writes_each_page_once),
         TEST(a_damaged_or_forged_batch_is_refused),
     };

@@ -236,6 +236,69 @@ static void a_flipped_bit_in_a_packed_row_or_the_id_of_a_value_page_costs_no_row
     assert_int_equal(o.lost, 0);
 }
 
+static const struct table *write_text_layers(void)
+{
+    use_dictionaries(UINT32_MAX, 1);
+    kit.copies_text = true;
+    const struct table *t = write_layers(KEYS_HASHED, 0);
+
+    assert_int_equal(count_dictionaries(newest_view()), 1);
+    return t;
+}
+
+/* The bytes in the first page of one copy. */
+static struct extent find_dictionary(unsigned copy)
+{
+    const uint64_t first = newest_view()->state.dictionaries[0].first_pages[copy];
+
+    return find_in_run(&(struct run){.first_page = first + (copy == 0 ? RUN_VALUE_PAGE : 0)},
+                       PACKED_PAGE_HEAD, PACKED_PAGE);
+}
+
+static void a_lost_copy_of_a_dictionary_costs_no_row_and_is_replaced(void **state)
+{
+    const struct table *t = write_text_layers();
+    const uint8_t zeros[FILE_PAGE] = {0};
+
+    (void)state;
+    /* Each round needs the copy that the one before has repaired. In the last two, LMDB's header of the page is lost too. */
+    for (unsigned round = 0; round < 4; round++) {
+        assert_int_equal(runs_check_dictionaries(newest_view()), 0);
+        struct extent page = find_dictionary(round % 2);
+
+        write_bytes(round < 2 ? page : (struct extent){page.at / FILE_PAGE * FILE_PAGE, FILE_PAGE},
+                    zeros);
+        forget_dictionaries();
+        assert_false(read_all(t));
+        assert_int_equal(rows_lost_in_salvage(), 0);
+        assert_int_equal(runs_check_dictionaries(newest_view()), -ERR_CORRUPT);
+        forget_dictionaries();
+        assert_int_equal(runs_repair_dictionaries(kit.env), 0);
+        assert_true(round >= 2 || lmdb_write_check(kit.env) == 0);
+    }
+    uint64_t commits = lmdb_env_commits(kit.env);
+
+    assert_int_equal(runs_repair_dictionaries(kit.env), 0);
+    assert_int_equal(lmdb_env_commits(kit.env), commits);
+}
+
+static void damage_in_both_copies_of_a_dictionary_gives_no_wrong_answer(void **state)
+{
+    const struct table *t = write_text_layers();
+    const uint64_t bits[] = {8 * find_dictionary(0).at + 99, 8 * find_dictionary(1).at + 999};
+
+    (void)state;
+    flip(bits[0]);
+    flip(bits[0] + 1);
+    flip(bits[1]);
+    forget_dictionaries();
+    assert_true(read_all(t));
+    assert_int_equal(runs_repair_dictionaries(kit.env), -ERR_CORRUPT);
+    assert_int_equal(rows_lost_in_salvage(), 0);
+    flip(bits[1] + 1);
+    assert_in_range(rows_lost_in_salvage(), 1, live_rows(t) - 1);
+}
+
 static void a_flipped_bit_in_a_leaf_of_lmdb_gives_no_wrong_answer(void **state)
 {
     const struct table *t = write_layers(KEYS_HASHED, 0);
@@ -446,6 +509,8 @@ int main(void)
         TEST(two_flipped_bits_in_a_large_value_cost_its_row),
         TEST(two_flipped_bits_in_a_packed_value_cost_at_most_its_row),
         TEST(a_flipped_bit_in_a_packed_row_or_the_id_of_a_value_page_costs_no_row),
+        TEST(a_lost_copy_of_a_dictionary_costs_no_row_and_is_replaced),
+        TEST(damage_in_both_copies_of_a_dictionary_gives_no_wrong_answer),
         TEST(a_flipped_bit_in_a_leaf_of_lmdb_gives_no_wrong_answer),
         TEST(a_zeroed_or_misplaced_page_uncovers_no_older_row),
         TEST(the_scrub_finds_that_the_last_page_of_a_run_is_missing),
