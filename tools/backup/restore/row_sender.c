@@ -114,6 +114,7 @@ bool row_sender_start_file(struct row_sender *s, bool is_sorted)
     bool ok = true;
 
     s->makes_batches = is_sorted && s->window.job->protocol >= PROTOCOL_ROW_BATCHES;
+    s->history.trainer = s->window.job->protocol >= PROTOCOL_DICTIONARIES ? &s->trainer : NULL;
     for (uint32_t i = 0; ok && is_sorted && i < s->shards; i++) {
         ok = flush(s, i);
         s->targets[i].highest.len = 0;

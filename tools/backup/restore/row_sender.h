@@ -28,6 +28,7 @@ struct row_sender {
     /* Private. */
     bool makes_batches;
     struct packed_history history;
+    struct packed_trainer trainer;
     struct buf scratch;
 };
 
