@@ -1,5 +1,5 @@
-# The crash-state testers: of the storage engine, of the store of linearizable databases, and of a whole node.
-extra: $(BUILD)/crash $(BUILD)/group-crash $(BUILD)/node-crash
+# The crash-state testers: of the storage engine, of the store of linearizable databases, of a whole node, and of dictionaries.
+extra: $(BUILD)/crash $(BUILD)/group-crash $(BUILD)/node-crash $(BUILD)/dictionary-crash
 
 $(BUILD)/crash: $(call objects,tests/crash/crash.c tests/crash/recorder.c) $(LIB)
 	$(if $(V),,@echo "  LD    $@")
@@ -13,10 +13,15 @@ $(BUILD)/node-crash: $(call objects,tests/crash/node_crash.c tests/crash/recorde
 	$(if $(V),,@echo "  LD    $@")
 	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS)
 
-crash: $(BUILD)/crash $(BUILD)/group-crash $(BUILD)/node-crash
+$(BUILD)/dictionary-crash: $(call objects,tests/crash/dictionary_crash.c tests/crash/recorder.c) $(LIB)
+	$(if $(V),,@echo "  LD    $@")
+	$(Q)$(CC) $(ALL_LDFLAGS) -o $@ $^ $(LIBS) $(TEST_LIBS)
+
+crash: $(BUILD)/crash $(BUILD)/group-crash $(BUILD)/node-crash $(BUILD)/dictionary-crash
 	$(BUILD)/crash --states $(STATES)
 	$(BUILD)/group-crash --states $(STATES) --refills 300
 	$(BUILD)/group-crash --states $(STATES) --btree-bytes 0 --refills 300
 	$(BUILD)/group-crash --states $(STATES) --replicas 3
 	$(BUILD)/node-crash $(STATES) 1
+	SCALE=10 $(BUILD)/dictionary-crash
 	for bug in recycled wrap position; do $(BUILD)/node-crash 1000 1 $$bug || exit 1; done
