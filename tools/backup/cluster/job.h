@@ -108,7 +108,7 @@ struct job {
     }
 
 #define JOB_OPTIONS_HELP                                                                           \
-    "  --rate BYTES         uncompressed bytes per second (default 1gb; 0: no limit)\n"         \
+    "  --rate BYTES         uncompressed bytes per second (default 1gb; 0: no limit)\n"            \
     "  --retry-for TIME     how long to wait for nodes (default 20s) and the store (2m to 15m)\n"  \
     "  --quiet              print only warnings and errors\n"
 

@@ -306,24 +306,8 @@ static int make_filter(struct key_scan *scan, enum phase phase)
         return backup_filter_begin(&scan->filter, bytes, NULL);
     struct slice all =
         s->object.len > 0 ? slice_of(s->object.data, s->object.len + s->rest.len) : s->rest;
-    struct slice rest = all, object, key;
-    struct position end = s->page.next;
-    uint32_t count = 0;
 
-    while (count < BACKUP_FILTER_OBJECTS && object_cut(&rest, &object))
-        count++;
-    bool is_cut = object_cut(&rest, &object) && object_peek_key(object, &key) == 0;
-
-    if (is_cut)
-        end = position_of(key);
-    /* The others should reach the same end although they have more. */
-    int rc = backup_filter_begin(
-        &scan->filter, min_u64(max_u64(bytes, all.len) + bytes / 2, BACKUP_FILTER_PAGE_MOST),
-        is_cut || s->page.more ? &end : NULL);
-
-    for (; rc == 0 && count > 0 && object_cut(&all, &object); count--)
-        rc = backup_filter_add(&scan->filter, object);
-    return rc;
+    return source_page_make_filter(all, s->page.more ? &s->page.next : NULL, bytes, &scan->filter);
 }
 
 static enum phase phase_of(const struct key_scan *scan, const struct source *s)

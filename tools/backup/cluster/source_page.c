@@ -1,7 +1,9 @@
 /* See source_page.h. */
 #include "tools/backup/cluster/source_page.h"
 
+#include "base/number.h"
 #include "base/row_batch.h"
+#include "core/available/object/backup_filter.h"
 #include "store/row/bucket.h"
 
 struct compressed_row {
@@ -59,6 +61,28 @@ const struct stored_value *source_page_stored(struct source_page *page, struct s
             return row->start == start && row->len == object.len ? &row->value : NULL;
     }
     return NULL;
+}
+
+int source_page_make_filter(struct slice objects, const struct position *end, size_t page_bytes,
+                            struct buf *filter)
+{
+    struct slice rest = objects, object, key;
+    struct position first_unnamed;
+    uint32_t count = 0;
+
+    while (count < BACKUP_FILTER_OBJECTS && object_cut(&rest, &object))
+        count++;
+    if (object_cut(&rest, &object) && object_peek_key(object, &key) == 0) {
+        first_unnamed = position_of(key);
+        end = &first_unnamed;
+    }
+    /* Another replica should reach the same end although it has more. */
+    size_t bytes = max_u64(page_bytes, objects.len) + page_bytes / 2;
+    int rc = backup_filter_begin(filter, min_u64(bytes, BACKUP_FILTER_PAGE_MOST), end);
+
+    for (; rc == 0 && count > 0 && object_cut(&objects, &object); count--)
+        rc = backup_filter_add(filter, object);
+    return rc;
 }
 
 void source_page_free(struct source_page *page)
