@@ -71,8 +71,8 @@ static void a_power_cut_leaves_every_row_its_dictionary(void **state)
     assert_int_equal(lmdb_env_settle(kit.env), 0);
     recorder_begin(kit.dir);
     reopen();
-    for (uint8_t step = 1; step <= STEPS; step++)
-        write_step(t, step);
+    for (int step = 1; step <= STEPS; step++)
+        write_step(t, (uint8_t)step);
     assert_in_range(count_dictionaries(newest_view()), 1, 3);
     lmdb_env_close(kit.env);
     recorder_end();
