@@ -19,7 +19,7 @@ $(BUILD)/dictionary-crash: $(call objects,tests/crash/dictionary_crash.c tests/c
 
 crash: $(BUILD)/crash $(BUILD)/group-crash $(BUILD)/node-crash $(BUILD)/dictionary-crash
 	$(BUILD)/crash --states $(STATES)
-	$(BUILD)/group-crash --states $(STATES) --refills 300
+	$(BUILD)/group-crash --states $(STATES) --refills 300 --bulk 1000
 	$(BUILD)/group-crash --states $(STATES) --btree-bytes 0 --refills 300
 	$(BUILD)/group-crash --states $(STATES) --replicas 3
 	$(BUILD)/node-crash $(STATES) 1

@@ -3,8 +3,6 @@
 
 #include "base/err.h"
 #include "base/number.h"
-#include "base/row_batch.h"
-#include "store/group/disk_flush.h"
 
 enum {
     TXN_BYTES = 1 << 20,  /* of one write-back, for which a sync of the log may wait */
@@ -13,67 +11,49 @@ enum {
 
 _Static_assert(2 * STEP_BYTES <= DISK_FLUSH_GROWTH, "the map has room for a step");
 
-struct disk_batch {
-    struct disk_batch *next;
-    struct row_batch rows; /* those that are not written yet */
-    uint8_t bytes[];
-};
-
-int disk_append_add(struct disk_batches *queue, struct slice bytes)
+struct group_bulk_row disk_append_from(const struct group_bulk *bulk)
 {
-    struct disk_batch *b = malloc(sizeof *b + bytes.len);
-
-    if (b == NULL)
-        return -ERR_NOMEM;
-    b->next = NULL;
-    slice_copy(b->bytes, bytes);
-    if (row_batch_open(&b->rows, slice_of(b->bytes, bytes.len)) != 0 ||
-        slice_equal(b->rows.last, disk_tree_end())) {
-        free(b);
-        return -ERR_FORMAT;
-    }
-    *(queue->first != NULL ? &queue->last->next : &queue->first) = b;
-    queue->last = b;
-    queue->bytes += bytes.len;
-    return 0;
+    while (bulk != NULL && group_bulk_is_span(bulk))
+        bulk = bulk->newer;
+    return (struct group_bulk_row){bulk, 0};
 }
 
-static void free_before(struct disk_batches *queue, const struct disk_batch *end)
+/* Pass the rows that a node replaces or a later span deletes. They may be what a full disk has no room for. */
+static void skip_dead_rows(const struct disk_tree *t, const struct disk_table *table,
+                           struct group_bulk_row *at)
 {
-    for (struct disk_batch *b; (b = queue->first) != end; free(b))
-        queue->first = b->next;
-}
-
-void disk_append_free(struct disk_batches *queue)
-{
-    free_before(queue, NULL);
-    *queue = (struct disk_batches){0};
-}
-
-/* Put rows until the step is full, and advance *at and its *rest. A full range does not end the step, because the rows then become
- * several ranges. But long values wait in memory for its last transaction. */
-static void put_rows(struct runs_batch *out, const struct runs_options *options,
-                     struct disk_batch **at, struct row_batch *rest)
-{
-    const bool is_ample = options->space == RUNS_SPACE_AMPLE;
-    struct slice key, last = slice_str("");
-    struct stored_value value;
-    size_t bytes = 0, long_bytes = 0;
-
-    while (*at != NULL && runs_error(out) == 0) {
-        const struct slice before = rest->rest;
-
-        if (!row_batch_next(rest, &key, &value)) {
-            if ((*at = (*at)->next) != NULL)
-                *rest = (*at)->rows;
+    while (at->batch != NULL) {
+        if (at->place == at->batch->rows.rows) {
+            *at = disk_append_from(at->batch->newer);
             continue;
         }
+        struct slice key = group_bulk_key(*at);
+
+        if ((table->count == 0 || disk_table_find(table, key, disk_tree_hash(t, key)) == NULL) &&
+            (table->overlay.bulks.spans == 0 || group_bulk_span_at(at->batch, key) == NULL))
+            return;
+        at->place++;
+    }
+}
+
+/* Put rows until the step is full, and advance *at. A full range does not end the step, because the rows then become
+ * several ranges. But long values wait in memory for its last transaction. */
+static void put_rows(const struct disk_tree *t, const struct disk_table *table,
+                     struct runs_batch *out, const struct runs_options *options,
+                     struct group_bulk_row *at)
+{
+    const bool is_ample = options->space == RUNS_SPACE_AMPLE;
+    struct slice last = slice_str("");
+    size_t bytes = 0, long_bytes = 0;
+
+    for (; at->batch != NULL && runs_error(out) == 0; at->place++, skip_dead_rows(t, table, at)) {
+        const struct slice key = group_bulk_key(*at);
+        const struct stored_value value = group_bulk_stored(*at);
+
         if (bytes >= options->batch_bytes || slice_compare_short(key, last) <= 0 ||
             ((!is_ample || long_bytes >= options->txn_bytes) &&
-             !runs_has_room(out, LMDB_DATA, key))) {
-            rest->rest = before;
+             !runs_has_room(out, LMDB_DATA, key)))
             return;
-        }
         size_t len = options->encoding == RUNS_COMPRESSED ? value.bytes.len : value.plain_len;
 
         runs_put_stored(out, LMDB_DATA, key, &value);
@@ -86,10 +66,13 @@ static void put_rows(struct runs_batch *out, const struct runs_options *options,
 int disk_append_step(const struct disk_tree *t, struct disk_flush *f)
 {
     struct runs_options options = disk_flush_runs_options(&f->limits);
-    struct disk_batch *at = f->batches.first;
-    struct row_batch rest = at->rows;
     struct runs_batch *out;
 
+    skip_dead_rows(t, f->table, &f->append);
+    struct group_bulk_row at = f->append;
+
+    if (at.batch == NULL)
+        return 0;
     if (!runs_measure(t->env).is_complete)
         return disk_flush_convert(t, &f->limits);
     if (options.space == RUNS_SPACE_AMPLE) {
@@ -100,17 +83,8 @@ int disk_append_step(const struct disk_tree *t, struct disk_flush *f)
 
     if (err != 0)
         return err;
-    put_rows(out, &options, &at, &rest);
-    if ((err = runs_finish(out, 0)) != 0)
-        return err;
-    if ((err = disk_tree_put_progress(t, &f->during)) != 0) {
-        lmdb_write_abort(t->env);
-        return err;
-    }
-    if ((err = lmdb_write_commit_early(t->env)) != 0)
-        return err;
-    free_before(&f->batches, at);
-    if (at != NULL)
-        at->rows = rest;
-    return 0;
+    put_rows(t, f->table, out, &options, &at);
+    if ((err = runs_finish(out, 0)) == 0 && (err = disk_flush_commit(t, f, 0, false)) == 0)
+        f->append = at;
+    return err;
 }

@@ -1,25 +1,13 @@
-/* Appends row batches to the file of a replica's rows. Their values stay as they are stored, and pass no memory table. */
+/* Appends the row batches of a frozen table to the file of a replica's rows. Their values stay as they are stored. */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_APPEND_H
 #define CLOCKWISE_STORE_GROUP_DISK_APPEND_H
 
-#include "base/slice.h"
+#include "store/group/disk_flush.h"
 
-struct disk_batch;
-struct disk_flush;
-struct disk_tree;
+/* The first row of the first batch among this item and the newer ones. */
+struct group_bulk_row disk_append_from(const struct group_bulk *bulk);
 
-/* A queue of batches. All zero is empty. */
-struct disk_batches {
-    struct disk_batch *first, *last;
-    size_t bytes; /* of all that were added, also if they are written */
-};
-
-/* Queue a copy of a batch, whose bytes may hold anything. -ERR_FORMAT, -ERR_NOMEM. */
-int disk_append_add(struct disk_batches *queue, struct slice bytes);
-void disk_append_free(struct disk_batches *queue);
-
-/* A step of a flush: write the next rows of f->batches over any that the file has, and store f->during. It blocks. After an
- * error the queue is as before. */
+/* A step of a flush: write the rows from f->append on over any that the file has, store f->during, and advance. It blocks. */
 int disk_append_step(const struct disk_tree *t, struct disk_flush *f);
 
 #endif

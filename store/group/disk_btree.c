@@ -246,9 +246,9 @@ static int count_page(struct merge *m, struct slice key, const uint8_t *in_page)
     return 0;
 }
 
-static int merge_node(struct merge *m, const struct disk_node *n)
+/* Put a row, or delete it unless it `stays`. */
+static int merge_row(struct merge *m, struct slice key, struct slice value, bool stays)
 {
-    struct slice key = disk_node_key(n);
     const uint8_t *stored = NULL;
     struct data_row row;
     int err = 0;
@@ -271,15 +271,15 @@ static int merge_node(struct merge *m, const struct disk_node *n)
             return err;
         set_after(m, &row);
     }
-    m->bytes += ROW_HEAD + key.len + n->value_len;
-    if (n->exists) {
-        err = put_row(m->tree, run_key_slice(&m->before), key, disk_node_value(n), &stored);
+    m->bytes += ROW_HEAD + key.len + value.len;
+    if (stays) {
+        err = put_row(m->tree, run_key_slice(&m->before), key, value, &stored);
         run_key_set(&m->before, key);
     } else if (exists) {
         err = lmdb_write_del(m->tree->env, LMDB_DATA, key);
     }
     if (err == 0)
-        err = count_page(m, key, n->value_len <= IN_PAGE_BYTES ? stored : NULL);
+        err = count_page(m, key, value.len <= IN_PAGE_BYTES ? stored : NULL);
     return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
 }
 
@@ -289,8 +289,30 @@ int disk_btree_write(const struct disk_tree *t, size_t limit, struct disk_walk *
     int err = 0;
 
     while (err == 0 && !disk_table_walk_ended(walk) && m.bytes < limit) {
-        err = merge_node(&m, disk_table_walk(walk));
+        const struct disk_node *n = disk_table_walk(walk);
+
+        err = merge_row(&m, disk_node_key(n), disk_node_value(n), n->exists);
         if (walk->left % YIELD_ROWS == 0)
+            cpu_give_way();
+    }
+    if (err == 0)
+        err = end_stretch(&m);
+    buf_free(&m.copy);
+    return err;
+}
+
+int disk_btree_delete_span(const struct disk_tree *t, size_t limit, struct run_key *from,
+                           struct slice end)
+{
+    struct merge m = {.tree = t};
+    int err = begin_stretch(&m, run_key_slice(from));
+
+    for (size_t rows = 1; err == 0; rows++) {
+        *from = m.after;
+        if (m.bytes >= limit || slice_compare(run_key_slice(from), end) >= 0)
+            break;
+        err = merge_row(&m, run_key_slice(from), slice_str(""), false);
+        if (rows % YIELD_ROWS == 0)
             cpu_give_way();
     }
     if (err == 0)

@@ -1,5 +1,5 @@
 /* The rows of a replica that are in LMDB's B-tree: all of a small or older file, and otherwise those from the boundary of
- * its sorted runs on. Only disk_tree.c and disk_flush.c use it. Integers are little-endian.
+ * its sorted runs on. Only disk_tree.c and the steps of a flush use it. Integers are little-endian.
  *
  *   data   key -> link(4) length(4) checksum(8) value
  *
@@ -28,6 +28,10 @@ int disk_btree_create(const struct disk_tree *t);
 
 /* Write the nodes of a walk until about `limit` bytes of pages have changed. */
 int disk_btree_write(const struct disk_tree *t, size_t limit, struct disk_walk *walk);
+
+/* Likewise delete the rows from *from up to `end`, and advance *from. */
+int disk_btree_delete_span(const struct disk_tree *t, size_t limit, struct run_key *from,
+                           struct slice end);
 
 /* Link the row with this key as the first, after the rows before it were deleted. An empty key is the sentinel. */
 int disk_btree_link_first(const struct disk_tree *t, struct slice key);

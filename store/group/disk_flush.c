@@ -21,8 +21,7 @@ struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limi
                                  .summary_len = data_row_summary_len};
 }
 
-/* End the open transaction, whose writes have returned `err`. */
-static int commit(const struct disk_tree *t, const struct disk_flush *f, int err, bool last)
+int disk_flush_commit(const struct disk_tree *t, const struct disk_flush *f, int err, bool last)
 {
     if (err == 0)
         err = disk_tree_put_progress(t, last ? &f->after : &f->during);
@@ -187,11 +186,14 @@ int disk_flush_step(const struct disk_tree *t, struct disk_flush *f)
         err = disk_btree_write(t, f->limits.step_bytes, &walk);
         f->wrote_btree = true;
     }
-    err = commit(t, f, err, walk.left + later == 0);
+    bool last = walk.left + later == 0 && f->append.batch == NULL;
+
+    err = disk_flush_commit(t, f, err, last);
     if (err != 0)
         return err;
     f->tombstones = min_u64(f->tombstones, walk.left);
     f->next = walk;
     f->next.left += later;
+    f->ended = last;
     return 0;
 }

@@ -5,7 +5,6 @@
 #ifndef CLOCKWISE_STORE_GROUP_DISK_FLUSH_H
 #define CLOCKWISE_STORE_GROUP_DISK_FLUSH_H
 
-#include "store/group/disk_append.h"
 #include "store/group/disk_tree.h"
 #include "store/runs/runs_write.h"
 
@@ -21,17 +20,24 @@ struct disk_flush_limits {
 };
 
 struct disk_flush {
-    struct disk_batches batches; /* are written before the table */
+    const struct disk_table *table; /* the frozen one */
+    const struct group_bulk *span;  /* is deleted next, before anything is written; or NULL */
+    struct run_key span_at;         /* empty at its start */
+    struct group_bulk_row append;   /* the next row of the batches, which go before the nodes */
     struct disk_walk next;
     uint64_t row_bytes; /* of the whole table; may be 0 */
     struct disk_progress during, after;
     struct disk_flush_limits limits;
     bool retried;      /* it has met a full disk, so its deletes go first */
     size_t tombstones; /* that are left at the front of `next` for that reason */
+    bool ended;        /* `after` is stored */
     bool wrote_btree;  /* the last step, also of the flush before */
 };
 
 struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limits);
+
+/* End a step's transaction, whose writes have returned `err`. */
+int disk_flush_commit(const struct disk_tree *t, const struct disk_flush *f, int err, bool last);
 
 /* Convert about `step_bytes` of the B-tree, whatever its size, and sync. The progress stays as it is. */
 int disk_flush_convert(const struct disk_tree *t, const struct disk_flush_limits *limits);

@@ -17,6 +17,8 @@ enum {
     ROW_COST = 256, /* a flush takes as long for a row as for so many of its bytes */
     FULL_DISK_EXTRA = 16 << 20,
     LONG_ROWS_TABLE = 16 << 20,
+    BULK_BYTES = 8 << 20, /* of row batches make whole ranges, so more would save nothing */
+    BULKS_MOST = 64,      /* batches and spans in a table; each read passes them */
 };
 
 static uint64_t table_bytes(const struct disk_replica *r)
@@ -175,6 +177,8 @@ bool disk_replica_tables_full(const struct disk_replica *r, const struct disk_ro
     uint64_t budget = disk_memory_table_budget(r->store);
 
     ASSERT(rows == r->rows || rows == r->stage.rows);
+    if (rows->live.overlay.bulks.count >= BULKS_MOST && rows->error != -ERR_DISKFULL)
+        return true;
     if (disk_rows_memory(rows) <= floor_of(r, budget))
         return false;
     /* This flush may end only after deletes that are not applied yet. */
@@ -237,6 +241,9 @@ bool disk_memory_needs_flush(const struct disk_replica *r)
 {
     uint64_t live = r->rows->live.bytes, budget = disk_memory_table_budget(r->store);
 
+    if (r->rows->live.overlay.bulks.bytes >= BULK_BYTES ||
+        r->rows->live.overlay.bulks.count >= BULKS_MOST / 2)
+        return true;
     /* A large table saves the merges of scattered rows. Long rows mostly go to the end of the file's elements, so for them it
      * would only take fresh memory and log segments. */
     if (live >= LONG_ROWS_TABLE && disk_table_has_long_rows(&r->rows->live))

@@ -9,6 +9,7 @@
 #include "core/linearizable/group/group_fragment.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/reserve.h"
+#include "store/group/disk_span.h"
 
 #include <inttypes.h>
 
@@ -53,9 +54,10 @@ static void count_space(struct disk_replica *r)
     r->space.slack_bytes = rows->reusable_bytes - rows->hole_bytes;
     r->space.pinned_bytes = disk_min(rows->pinned_bytes, r->space.slack_bytes);
     r->space.table_bytes = disk_memory_usage(r).tables;
-    r->space.flush_bytes = rows->flushing && rows->error == 0
-                               ? rows->frozen.row_bytes - rows->frozen_written_bytes
-                               : 0;
+    r->space.flush_bytes =
+        rows->flushing && rows->error == 0
+            ? rows->frozen.row_bytes - rows->frozen_written_bytes + rows->frozen.overlay.bulks.bytes
+            : 0;
 }
 
 static void take_measurement(struct disk_replica *r)
@@ -172,9 +174,10 @@ static bool puts_key(struct slice effects)
 {
     struct data_effect effect;
 
-    while (data_effects_next(&effects, &effect) == 0)
-        if (effect.kind == DATA_EFFECT_PUT && (effect.row.key.data[0] == DATA_SPACE_EPOCH ||
-                                               effect.row.key.data[0] == DATA_SPACE_LEASES))
+    while (data_effects_next_logged(&effects, &effect) == 0)
+        if (effect.kind == DATA_EFFECT_BATCH ||
+            (effect.kind == DATA_EFFECT_PUT && (effect.row.key.data[0] == DATA_SPACE_EPOCH ||
+                                                effect.row.key.data[0] == DATA_SPACE_LEASES)))
             return true;
     return false;
 }
@@ -383,8 +386,8 @@ static uint64_t advance_flush(struct disk_replica *r, uint64_t now_us)
         return DISK_NEVER;
     /* The rows for which a flush has found no room may have been deleted since. It starts again without them. */
     if (rows->flushing && rows->error == -ERR_DISKFULL && !rows->job.busy &&
-        now_us >= rows->retry_us && rows->live.tombstones > 0 && !r->between_fragments &&
-        disk_rows_thaw(rows))
+        now_us >= rows->retry_us && rows->live.tombstones + rows->live.overlay.bulks.spans > 0 &&
+        !r->between_fragments && disk_rows_thaw(rows))
         r->flush_wanted = true;
     if (!rows->flushing) {
         uint64_t due_us = flush_due_us(r);
@@ -462,6 +465,18 @@ static int seek(void *context, struct slice key, struct data_row *row)
 static int next(void *context, struct data_row *row)
 {
     return disk_rows_next(((struct disk_replica *)context)->rows, row);
+}
+
+static int limit_span(void *context, struct slice from, struct data_row_key *end, bool is_large)
+{
+    struct disk_replica *r = context;
+    int rc = disk_span_limit(r->rows, from, end, is_large);
+
+    if (rc == DATA_SPAN_BUSY && r->rows->live.overlay.bulks.spans > 0) {
+        r->flush_wanted = true;
+        disk_replica_wake(r);
+    }
+    return rc;
 }
 
 static void copy_values(void *context, struct stored_value *value)
@@ -555,6 +570,8 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
     struct compaction *c = &rows->compaction;
 
     ASSERT(rows->compact_after <= rows->applied.point.index);
+    if (rows->frozen.overlay.bulks.spans > 0)
+        r->next_span_us = now_us + IDLE_US;
     if (rows->job.busy)
         return DISK_NEVER;
     if (r->damaged && !c->running)
@@ -568,8 +585,8 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
     if (now_us < r->shrinking_until_us && conf.threshold > SHRINKING_PERCENT)
         conf.threshold = SHRINKING_PERCENT;
     /* It would copy the garbage that is about to be deleted. */
-    if (rows->error == 0 &&
-        ((rows->flushing && rows->flushes_garbage) || disk_rows_deletes_garbage(rows)))
+    if (rows->error == 0 && ((rows->flushing && rows->flushes_garbage) ||
+                             disk_rows_deletes_garbage(rows) || now_us < r->next_span_us))
         conf.threshold = 0;
     compaction_set_format(c, (struct compaction_format){encoding_of(r), s->conf.btree_bytes},
                           &rows->runs);
@@ -578,7 +595,7 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
     if (r->damaged ? !c->running : rows->flushing && rows->compacted_last)
         return DISK_NEVER;
     if (due_us > now_us)
-        return due_us;
+        return now_us < r->next_span_us ? disk_min(due_us, r->next_span_us) : due_us;
     compaction_start(c, &s->compaction, space_needed(&r->space), r->damaged);
     disk_rows_compact(rows, &s->compaction, s->data_dir);
     return DISK_NEVER;
@@ -822,6 +839,7 @@ void disk_replica_start(struct disk_replica *r)
         .omit_values = disk_rows_omit_values,
         .copy_values = copy_values,
         .prefetch = prefetch,
+        .limit_span = limit_span,
         .mark_damaged = mark_damaged,
         .snapshot_bytes = disk_snapshot_watch_bytes,
         .drop_rows = disk_stage_make_room,

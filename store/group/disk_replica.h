@@ -95,6 +95,7 @@ struct disk_replica {
     uint64_t refused_us;         /* when append() last found no room; 0 after a success */
     uint64_t stuck_us;           /* since when it has had no room to go on; 0: it has room */
     uint64_t punch_us;           /* no pass over the free pages begins before this */
+    uint64_t next_span_us;       /* until then, another part of a deleted span may follow */
     uint64_t shrinking_until_us; /* see group_store_shrink() */
 
     /* What was applied since the last flush began. */

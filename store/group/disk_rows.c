@@ -11,6 +11,8 @@
 #include "store/fs/file.h"
 #include "store/fs/reserve.h"
 #include "store/fs/suspect.h"
+#include "store/group/disk_append.h"
+#include "store/group/disk_span.h"
 #include "store/lmdb/lmdb_holes.h"
 #include "store/lmdb/residency.h"
 
@@ -22,7 +24,9 @@ enum {
     EFFECTS_AHEAD = 1024,   /* bytes */
     BUSY_SHARE = 8,
     GARBAGE_ROWS = 1024, /* are worth a flush */
-    RETRY_US = 500000
+    RETRY_US = 500000,
+    CONVERTING_BYTES = 64 << 10,
+    CONVERTED_BYTES = 16 << 20,
 };
 
 #define QUICK_PUNCH_BYTES (UINT64_C(8) << 30) /* such a file has about 50 MB of leaves */
@@ -105,15 +109,13 @@ void disk_rows_free(struct disk_rows *r)
     lmdb_env_close(r->tree.env);
     disk_table_free(&r->live);
     disk_table_free(&r->frozen);
-    disk_append_free(&r->batches);
-    disk_append_free(&r->work.flush.batches);
     free(r->work.walk_memory);
     free(r);
 }
 
 static uint64_t hash_key(const struct disk_rows *r, struct slice key)
 {
-    return hash64_seed(key.data, key.len, r->tree.id);
+    return disk_tree_hash(&r->tree, key);
 }
 
 static bool has_epoch(struct slice key)
@@ -136,7 +138,7 @@ static void note_delete(struct disk_deletes *d, struct slice key)
     d->elements += is_element(key);
 }
 
-/* Store the first effects. They are well-formed. */
+/* Store the first effects, up to a bulk effect. They are well-formed. */
 static void store_some(struct disk_rows *r, struct slice *effects,
                        struct group_overlay_queue *queue)
 {
@@ -162,29 +164,116 @@ static void store_some(struct disk_rows *r, struct slice *effects,
     }
 }
 
-int disk_rows_apply(struct disk_rows *r, struct slice effects)
+/* Verify the effects, and make the items of the bulk ones. */
+static int plan_effects(struct disk_rows *r, struct slice rest, struct disk_room *room,
+                        struct group_bulks *bulks)
 {
-    struct slice rest = effects;
     struct data_effect effect;
-    struct disk_room room = {0};
-    struct group_overlay_queue queue = {0};
+    struct group_bulk *bulk;
     int err;
 
-    while ((err = data_effects_next(&rest, &effect)) == 0) {
+    while ((err = data_effects_next_logged(&rest, &effect)) == 0) {
+        if (data_effect_is_bulk(&effect)) {
+            if ((err = group_bulk_new(&effect, &bulk)) != 0)
+                return err;
+            group_bulk_add(bulks, bulk);
+            effect.row.key = bulk->rows.last;
+        } else {
+            disk_table_plan(&effect, hash_key(r, effect.row.key), room);
+        }
         if (slice_equal(effect.row.key, disk_tree_end()))
             return -ERR_FORMAT;
         /* The entry has left the CPU's cache during its sync, and each effect tells where the next one starts. */
         prefetch_bytes((const void *)((uintptr_t)rest.data + EFFECTS_AHEAD),
                        (size_t)3 * PREFETCH_LINE);
-        disk_table_plan(&effect, hash_key(r, effect.row.key), &room);
     }
-    if (err == -ERR_NOTFOUND)
-        err = disk_table_reserve(&r->live, &room);
-    if (err == 0)
-        r->stats->applied_bytes += room.bytes;
-    while (err == 0 && effects.len > 0)
-        store_some(r, &effects, &queue);
+    return err == -ERR_NOTFOUND ? 0 : err;
+}
+
+/* Would a node of the table hide a row of one of these batches? */
+static bool has_node_for(const struct disk_rows *r, const struct disk_table *t,
+                         const struct group_bulks *bulks)
+{
+    for (const struct group_bulk *b = bulks->oldest; t->count > 0 && b != NULL; b = b->newer)
+        for (struct group_bulk_row row = {b, 0}; row.place < b->rows.rows; row.place++)
+            if (disk_table_find(t, group_bulk_key(row), hash_key(r, group_bulk_key(row))) != NULL)
+                return true;
+    return false;
+}
+
+/* A batch is appended to runs. A few rows are not worth converting a file, and those of an old B-tree would take too long. */
+static bool takes_batches(const struct disk_rows *r, struct slice effects,
+                          const struct group_bulks *bulks)
+{
+    struct data_effect effect;
+
+    if ((!r->runs.is_complete &&
+         (bulks->bytes < CONVERTING_BYTES || r->runs.btree.bytes > CONVERTED_BYTES)) ||
+        has_node_for(r, &r->live, bulks))
+        return false;
+    while (data_effects_next_logged(&effects, &effect) == 0) {
+        const struct group_bulk *bulk = group_bulk_find(bulks, effect.row.key).batch;
+
+        if (!data_effect_is_bulk(&effect) && bulk != NULL)
+            return false;
+    }
+    return true;
+}
+
+int disk_rows_apply_expanded(struct disk_rows *r, struct slice effects)
+{
+    struct buf puts = {0};
+    int err = data_effects_expand(effects, data_effects_append, &puts);
+
+    err = err != 0 ? err : disk_rows_apply(r, buf_slice(&puts));
+    buf_free(&puts);
+    return err;
+}
+
+int disk_rows_apply(struct disk_rows *r, struct slice effects)
+{
+    struct disk_room room = {0};
+    struct group_bulks bulks = {0};
+    struct group_overlay_queue queue = {0};
+    int err = plan_effects(r, effects, &room, &bulks);
+
+    if (err == 0 && bulks.count > bulks.spans && !takes_batches(r, effects, &bulks)) {
+        group_bulk_free_all(&bulks);
+        return disk_rows_apply_expanded(r, effects);
+    }
+    if (err == 0 && (err = disk_table_reserve(&r->live, &room)) == 0)
+        r->stats->applied_bytes += room.bytes + bulks.bytes;
+    while (err == 0 && effects.len > 0) {
+        struct group_bulk *bulk = bulks.oldest;
+
+        if (effects.data[0] < DATA_EFFECT_BATCH) {
+            store_some(r, &effects, &queue);
+            continue;
+        }
+        ASSERT(data_effects_next_logged(&effects, &(struct data_effect){0}) == 0);
+        group_overlay_drain(&r->live.overlay, &queue);
+        group_bulk_remove(&bulks, bulk);
+        disk_table_add_bulk(&r->live, bulk);
+    }
     group_overlay_drain(&r->live.overlay, &queue);
+    group_bulk_free_all(&bulks);
+    return err;
+}
+
+int disk_rows_add_batch(struct disk_rows *r, struct slice batch)
+{
+    struct group_bulk *bulk;
+    struct row_batch rows;
+
+    ASSERT(r->live.count == 0);
+    if (row_batch_open(&rows, batch) != 0 || slice_equal(rows.last, disk_tree_end()))
+        return -ERR_FORMAT;
+    if (rows.rows == 0)
+        return 0;
+    int err = group_bulk_new(&(struct data_effect){DATA_EFFECT_BATCH, {rows.first, batch}}, &bulk);
+
+    if (err == 0)
+        disk_table_add_bulk(&r->live, bulk);
     return err;
 }
 
@@ -210,18 +299,15 @@ int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value)
     uint64_t hash = hash_key(r, key);
 
     disk_table_prefetch_slot(&r->frozen, hash);
-    const struct disk_node *n =
-        disk_table_prefetch_node(&r->live, hash) ? disk_table_find(&r->live, key, hash) : NULL;
-
+    disk_table_prefetch_node(&r->live, hash);
     ASSERT(key.len > 0 && key.len <= DATA_ROW_KEY_MAX);
     if (r->error == -ERR_CORRUPT)
         return r->error;
-    if (n == NULL)
-        n = disk_table_find(&r->frozen, key, hash);
-    if (n == NULL)
-        return get_flushed(r, key, value);
-    *value = disk_node_value(n);
-    return n->exists ? 0 : -ERR_NOTFOUND;
+    int rc = disk_table_get(&r->live, key, hash, value);
+
+    if (rc == DISK_TABLE_UNCHANGED)
+        rc = disk_table_get(&r->frozen, key, hash, value);
+    return rc == DISK_TABLE_UNCHANGED ? get_flushed(r, key, value) : note_read(r, rc);
 }
 
 /* Only the deletion of garbage reads elements without their values. They get no summary, so it still fetches their pages. LMDB needs
@@ -336,13 +422,15 @@ static int next_frozen(void *context, struct slice *found)
 /* Complete a move of the cursor that has returned `err`. */
 static int read_value(struct disk_rows *r, int err, struct slice *value)
 {
-    const struct group_overlay_row *row =
-        r->in_live.row != NULL ? r->in_live.row : r->in_frozen.row;
+    const struct group_overlay_cursor *c =
+        r->in_live.row != NULL || r->in_live.in_batch ? &r->in_live : &r->in_frozen;
 
     if (r->copied != NULL)
         *r->copied = (struct stored_value){0};
-    if (err == 0 && row != NULL)
-        *value = disk_node_value(disk_node_of(row));
+    if (err == 0 && c->row != NULL)
+        *value = disk_node_value(disk_node_of(c->row));
+    else if (err == 0 && c->in_batch)
+        err = group_bulk_value(&c->overlay->bulks, c->batch_row, value);
     else if (err == 0 && r->copied == NULL)
         err = mixed_table_value(&r->in_tree, value);
     else if (err == 0 && (err = mixed_table_stored(&r->in_tree, r->copied)) == 0)
@@ -442,6 +530,8 @@ bool disk_rows_deletes_garbage(struct disk_rows *r)
     struct data_state state;
     struct slice value;
 
+    if (r->live.overlay.bulks.spans > 0)
+        return true;
     if (r->deletes.count < GARBAGE_ROWS)
         return false;
     return r->deletes.elements >= r->live.count / 8 * 7 ||
@@ -458,14 +548,16 @@ void disk_rows_freeze(struct disk_rows *r)
     r->deletes = (struct disk_deletes){0};
     r->flushing = true;
     disk_table_freeze(&r->live, &r->frozen);
-    r->work.flush.batches = r->batches;
-    r->batches = (struct disk_batches){0};
+    r->work.flush.table = &r->frozen;
+    r->work.flush.append = disk_append_from(r->frozen.overlay.bulks.oldest);
     r->work.largest = r->largest;
     r->largest = 0;
     if (r->applied.point.index > r->flushed.complete)
         r->flushed.complete = r->applied.point.index;
     r->work.flush.row_bytes = r->frozen.row_bytes;
-    r->work.flush.retried = false;
+    r->work.flush.span = disk_span_from(r->frozen.overlay.bulks.oldest);
+    r->work.flush.span_at.len = 0;
+    r->work.flush.retried = r->work.flush.ended = false;
     r->work.flush.tombstones = 0;
     r->work.flush.during = r->flushed;
     r->work.flush.after = (struct disk_progress){r->applied, r->flushed.complete};
@@ -474,7 +566,8 @@ void disk_rows_freeze(struct disk_rows *r)
 bool disk_rows_thaw(struct disk_rows *r)
 {
     ASSERT(r->flushing && !r->job.busy);
-    if (disk_table_merge(&r->frozen, &r->live) != 0)
+    if (has_node_for(r, &r->frozen, &r->live.overlay.bulks) ||
+        disk_table_merge(&r->frozen, &r->live) != 0)
         return false;
     disk_table_free(&r->live);
     r->live = r->frozen;
@@ -492,10 +585,17 @@ static int create_file(struct disk_rows *r)
     return disk_tree_create(&r->work.tree, r->dir);
 }
 
+static bool appends(const struct disk_flush *f)
+{
+    return f->append.batch != NULL && f->span == NULL && f->tombstones == 0;
+}
+
 static int write_nodes(struct disk_rows *r)
 {
     struct disk_flush *f = &r->work.flush;
-    int err = (f->batches.first != NULL ? disk_append_step : disk_flush_step)(&r->work.tree, f);
+    int err = (f->span != NULL ? disk_span_step
+               : appends(f)    ? disk_append_step
+                               : disk_flush_step)(&r->work.tree, f);
     /* During the next job, the reader's snapshot would keep the pages of this one from being reused. */
     int released = err == -ERR_DISKFULL ? runs_release_pages(r->work.tree.env) : 0;
 
@@ -516,19 +616,13 @@ static int write_step(struct disk_rows *r)
     struct disk_flush *f = &r->work.flush;
     uint64_t bytes_left = r->frozen.row_bytes - f->next.passed_bytes;
 
-    if (f->batches.first != NULL) {
-        int err = write_nodes(r);
-
-        if (err != 0 || f->batches.first != NULL)
-            return err;
-        disk_tree_visit_pinned(&r->work.tree, pin_row, r);
-    }
     if (r->work.disk_full && !f->retried) {
         f->retried = true;
         f->tombstones = disk_table_tombstones_first(&f->next, disk_jobs_steps(r->jobs));
     }
     /* The end of a flush frees the log for more deletes. But many new rows would only use the reserve up. */
-    if (f->retried && (f->tombstones > 0 || bytes_left <= reserve_size() / 2))
+    if (f->retried && !appends(f) &&
+        (f->span != NULL || f->tombstones > 0 || bytes_left <= reserve_size() / 2))
         return with_reserve(r, write_nodes);
     return write_nodes(r);
 }
@@ -545,6 +639,8 @@ static int write_frozen(struct disk_rows *r)
                                     disk_jobs_steps(r->jobs));
     if (err == 0)
         err = write_step(r);
+    if (err == 0 && r->frozen.overlay.bulks.count > 0)
+        ++*disk_jobs_steps(r->jobs);
     /* A damaged list of free pages makes LMDB ask for too much memory. */
     return err == -ERR_NOMEM && lmdb_write_check(tree->env) == -ERR_CORRUPT ? -ERR_CORRUPT : err;
 }
@@ -554,10 +650,11 @@ static void pin_flushed_rows(struct disk_rows *r)
 {
     for (size_t i = 0; i < GROUP_PINNED_ROWS; i++) {
         struct slice key = group_pinned_key(i);
-        const struct disk_node *n = disk_table_find(&r->frozen, key, hash_key(r, key));
+        struct slice value = {0};
+        int rc = disk_table_get(&r->frozen, key, hash_key(r, key), &value);
 
-        if (n != NULL)
-            pin_row(r, i, n->exists ? 0 : -ERR_NOTFOUND, disk_node_value(n));
+        if (rc != DISK_TABLE_UNCHANGED)
+            pin_row(r, i, rc, value);
     }
 }
 
@@ -588,10 +685,8 @@ static void end_flush(struct disk_job *job)
     r->stats->flushed_rows += written - r->frozen_written;
     r->frozen_written = written;
     r->frozen_written_bytes = created ? 0 : r->work.flush.next.passed_bytes;
-    if (created || r->work.flush.batches.first != NULL ||
-        !disk_table_walk_ended(&r->work.flush.next))
+    if (created || !r->work.flush.ended)
         return;
-    disk_append_free(&r->work.flush.batches);
     ASSERT(r->frozen_written == r->frozen.count && r->frozen_written_bytes == r->frozen.row_bytes);
     free(r->work.walk_memory);
     r->work.walk_memory = NULL;

@@ -46,8 +46,6 @@ struct disk_rows {
     const char *dir;
     struct disk_tree tree;
     struct disk_table live, frozen;
-    struct disk_batches
-        batches; /* of a snapshot. They are older than `live`, and no read sees them before their flush. */
 
     struct raft_base applied;     /* the caller keeps it up to date */
     struct disk_progress flushed; /* what the file says */
@@ -125,9 +123,7 @@ void disk_rows_free(struct disk_rows *r);
 
 static inline size_t disk_rows_memory(const struct disk_rows *r)
 {
-    return r == NULL
-               ? 0
-               : r->live.bytes + r->frozen.bytes + r->batches.bytes + r->work.flush.batches.bytes;
+    return r == NULL ? 0 : r->live.bytes + r->frozen.bytes;
 }
 
 static inline uint64_t disk_rows_disk_bytes(const struct disk_rows *r)
@@ -137,6 +133,12 @@ static inline uint64_t disk_rows_disk_bytes(const struct disk_rows *r)
 
 /* All effects or none. -ERR_FORMAT, -ERR_NOMEM. */
 int disk_rows_apply(struct disk_rows *r, struct slice effects);
+
+/* The same, but each row of a batch becomes a node. */
+int disk_rows_apply_expanded(struct disk_rows *r, struct slice effects);
+
+/* Add the rows of a snapshot's batch, whose bytes may hold anything. The live table has no node. -ERR_FORMAT, -ERR_NOMEM. */
+int disk_rows_add_batch(struct disk_rows *r, struct slice batch);
 
 /* As in struct group_disk. */
 int disk_rows_get(struct disk_rows *r, struct slice key, struct slice *value);

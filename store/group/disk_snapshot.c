@@ -84,7 +84,8 @@ uint64_t disk_snapshot_sent_bytes(const struct disk_replica *r)
     const struct disk_rows *rows = r->rows;
 
     return disk_snapshot_bytes(r) - disk_rows_memory(rows) + rows->live.row_bytes +
-           rows->frozen.row_bytes + (sends_batches(r) ? 0 : rows->runs.saved_bytes);
+           rows->frozen.row_bytes + rows->live.overlay.bulks.bytes +
+           rows->frozen.overlay.bulks.bytes + (sends_batches(r) ? 0 : rows->runs.saved_bytes);
 }
 
 uint64_t disk_snapshot_watch_bytes(void *context)

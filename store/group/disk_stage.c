@@ -51,14 +51,14 @@ void disk_stage_discard(struct disk_replica *r)
 
 static bool awaits_flush(const struct disk_rows *rows)
 {
-    return rows->live.count > 0 || rows->batches.bytes > 0;
+    return rows->live.count > 0 || rows->live.overlay.bulks.bytes > 0;
 }
 
 static bool queue_is_full(const struct disk_replica *r)
 {
     uint64_t most = disk_min(QUEUE_BYTES, disk_memory_table_budget(r->store) / QUEUE_SHARE + 1);
 
-    return r->stage.rows->batches.bytes >= disk_share(r, most, SHARD_QUEUE_MIN) ||
+    return r->stage.rows->live.overlay.bulks.bytes >= disk_share(r, most, SHARD_QUEUE_MIN) ||
            disk_replica_tables_full(r, r->stage.rows);
 }
 
@@ -187,16 +187,16 @@ static bool awaits_deletion(const struct disk_replica *r)
     return r->retired != NULL && r->retired->next_retired != NULL;
 }
 
-/* A flush writes its batches first, so the effects of earlier pieces need a flush of their own. */
+/* A batch lies below the nodes of its table, so the effects of earlier pieces need a flush of their own. */
 static int queue_batch(struct disk_stage *stage, struct slice batch)
 {
     if (stage->waiting > 0) {
         stage->waiting = WAITING_PIECES;
         return -ERR_AGAIN;
     }
-    if (stage->rows->batches.bytes == 0)
+    if (stage->rows->live.overlay.bulks.bytes == 0)
         stage->due_us = clock_mono_us() + QUEUE_US;
-    return disk_append_add(&stage->rows->batches, batch);
+    return disk_rows_add_batch(stage->rows, batch);
 }
 
 static int stage_rows(struct disk_replica *r, uint8_t kind, struct slice body)

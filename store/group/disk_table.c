@@ -133,6 +133,7 @@ void disk_table_free(struct disk_table *t)
     for (size_t i = 0; i < BINS && t->bins != NULL; i++)
         buf_free(&t->bins->all[i].nodes);
     free(t->bins);
+    group_bulk_free_all(&t->overlay.bulks);
     *t = (struct disk_table){0};
 }
 
@@ -362,32 +363,54 @@ static int bin_number(const struct disk_bins *bins, struct slice key)
     return bin_of_id(key);
 }
 
-static void look_ahead(struct disk_bins *bins, int from)
+/* The least key of a bin. One that ends after the first byte is in the same bin as one that goes on with 0. */
+static struct slice bin_start(const struct disk_bins *bins, int number,
+                              uint8_t start[DATA_TABLE_PREFIX + 2])
 {
+    memcpy(start, bins->prefix, DATA_TABLE_PREFIX);
+    start[DATA_TABLE_PREFIX] = (uint8_t)(number << BIN_SHIFT >> 8);
+    start[DATA_TABLE_PREFIX + 1] = (uint8_t)(number << BIN_SHIFT);
+    return slice_of(start, DATA_TABLE_PREFIX + 1 + (start[DATA_TABLE_PREFIX + 1] != 0));
+}
+
+static bool is_hidden_bin(const struct disk_table *t, int number)
+{
+    uint8_t start[DATA_TABLE_PREFIX + 2];
+    const struct group_bulk *span =
+        t->overlay.bulks.spans > 0
+            ? group_bulk_hider_at(&t->overlay.bulks, bin_start(t->bins, number, start))
+            : NULL;
+
+    return span != NULL && bin_number(t->bins, span->effect.row.value) > number;
+}
+
+static void look_ahead(struct disk_table *t, int from)
+{
+    struct disk_bins *bins = t->bins;
+
     bins->ahead = from < 0 ? 0 : from;
-    while (bins->ahead < BINS && bins->all[bins->ahead].unlisted == 0)
+    while (bins->ahead < BINS &&
+           (bins->all[bins->ahead].unlisted == 0 || is_hidden_bin(t, bins->ahead)))
         bins->ahead++;
 }
 
 /* Complete a move that has returned `rc`. If it has reached a bin with rows, it may have passed them. The cursor was
- * before that bin, so it starts again there. It then finds a row or a stop in that bin. */
+ * before that bin, so it starts again there. It then finds a row or a stop in that bin, unless a span hides its rows. */
 static int reach_bins(struct disk_table *t, struct group_overlay_cursor *c, int rc,
                       struct slice *found)
 {
     struct disk_bins *bins = t->bins;
     uint8_t start[DATA_TABLE_PREFIX + 2];
 
-    if (bins == NULL || bins->ahead == BINS ||
-        (rc < 0 ? rc != -ERR_NOTFOUND : bin_number(bins, *found) < bins->ahead))
-        return rc;
-    memcpy(start, bins->prefix, DATA_TABLE_PREFIX);
-    start[DATA_TABLE_PREFIX] = (uint8_t)(bins->ahead << BIN_SHIFT >> 8);
-    start[DATA_TABLE_PREFIX + 1] = (uint8_t)(bins->ahead << BIN_SHIFT);
-    list_bin(t, &bins->all[bins->ahead]);
-    look_ahead(bins, bins->ahead);
-    /* A key that ends after the first byte is in the same bin as one that goes on with 0. */
-    return group_overlay_seek(c, slice_of(start, sizeof start - (start[sizeof start - 1] == 0)),
-                              found);
+    while (bins != NULL && bins->ahead < BINS &&
+           (rc < 0 ? rc == -ERR_NOTFOUND : bin_number(bins, *found) >= bins->ahead)) {
+        struct slice from = bin_start(bins, bins->ahead, start);
+
+        list_bin(t, &bins->all[bins->ahead]);
+        look_ahead(t, bins->ahead);
+        rc = group_overlay_seek(c, from, found);
+    }
+    return rc;
 }
 
 int disk_table_seek(struct disk_table *t, struct group_overlay_cursor *c, struct slice key,
@@ -398,7 +421,7 @@ int disk_table_seek(struct disk_table *t, struct group_overlay_cursor *c, struct
 
         if (number >= 0 && number < BINS)
             list_bin(t, &t->bins->all[number]);
-        look_ahead(t->bins, number);
+        look_ahead(t, number);
     }
     return reach_bins(t, c, group_overlay_seek(c, key, found), found);
 }
@@ -408,9 +431,45 @@ int disk_table_next(struct disk_table *t, struct group_overlay_cursor *c, struct
     return reach_bins(t, c, group_overlay_next(c, found), found);
 }
 
+static bool is_hidden(const struct disk_table *t, struct slice key)
+{
+    return t->overlay.bulks.spans > 0 && group_bulk_hider_at(&t->overlay.bulks, key) != NULL;
+}
+
+/* Turn the hidden nodes into tombstones. Spans hold garbage, so this is hardly ever needed. */
+static void delete_hidden(struct disk_table *t, struct group_overlay_queue *queue)
+{
+    for (const struct disk_shard *s = t->shards; s < t->shards + DISK_TABLE_SHARDS; s++) {
+        for (size_t i = 0; i < s->slot_count; i++) {
+            const struct disk_slot *slot = &s->slots[i];
+            struct data_effect effect = {.kind = DATA_EFFECT_DELETE};
+
+            if (slot->node != NULL && is_hidden(t, effect.row.key = disk_node_key(slot->node)))
+                disk_table_store(t, &effect, slot->hash, queue);
+        }
+    }
+    group_overlay_drain(&t->overlay, queue);
+    for (struct group_bulk *bulk = t->overlay.bulks.oldest; bulk != NULL; bulk = bulk->newer)
+        bulk->hides_overlay = false;
+}
+
+void disk_table_add_bulk(struct disk_table *t, struct group_bulk *bulk)
+{
+    for (struct group_bulk_row row = {bulk, 0};
+         t->overlay.bulks.spans > 0 && row.place < bulk->rows.rows; row.place++)
+        if (is_hidden(t, group_bulk_key(row)))
+            delete_hidden(t, &(struct group_overlay_queue){0});
+    bulk->hides_overlay = group_bulk_is_span(bulk);
+    group_bulk_add(&t->overlay.bulks, bulk);
+    group_overlay_dissolve_runs(&t->overlay);
+    t->bytes += bulk->bytes;
+}
+
 void disk_table_store(struct disk_table *t, const struct data_effect *effect, uint64_t hash,
                       struct group_overlay_queue *queue)
 {
+    if (effect->kind == DATA_EFFECT_PUT && is_hidden(t, effect->row.key))
+        delete_hidden(t, queue);
     struct disk_slot *slot = slot_of(t, effect->row.key, hash);
     struct slice value = effect->row.value;
     struct disk_node *n = slot->node != NULL ? slot->node : insert(t, effect->row.key, hash);
@@ -459,16 +518,38 @@ static void merge_pass(struct disk_table *t, const struct disk_table *newer, str
     group_overlay_drain(&t->overlay, &queue);
 }
 
-int disk_table_merge(struct disk_table *t, const struct disk_table *newer)
+int disk_table_merge(struct disk_table *t, struct disk_table *newer)
 {
     struct disk_room room = {0};
 
     merge_pass(t, newer, &room);
     int err = disk_table_reserve(t, &room);
 
-    if (err == 0)
-        merge_pass(t, newer, NULL);
-    return err;
+    if (err != 0)
+        return err;
+    delete_hidden(newer, &(struct group_overlay_queue){0});
+    for (struct group_bulk *bulk; (bulk = newer->overlay.bulks.oldest) != NULL;) {
+        group_bulk_remove(&newer->overlay.bulks, bulk);
+        disk_table_add_bulk(t, bulk);
+    }
+    merge_pass(t, newer, NULL);
+    return 0;
+}
+
+int disk_table_get(struct disk_table *t, struct slice key, uint64_t hash, struct slice *value)
+{
+    const struct disk_node *n = disk_table_find(t, key, hash);
+
+    if (n != NULL) {
+        *value = disk_node_value(n);
+        return n->exists && !is_hidden(t, key) ? 0 : -ERR_NOTFOUND;
+    }
+    if (t->overlay.bulks.count == 0)
+        return DISK_TABLE_UNCHANGED;
+    struct group_bulk_row row = group_bulk_find(&t->overlay.bulks, key);
+
+    return row.batch != NULL ? group_bulk_value(&t->overlay.bulks, row, value)
+                             : DISK_TABLE_UNCHANGED;
 }
 
 struct disk_node *disk_table_find(const struct disk_table *t, struct slice key, uint64_t hash)
@@ -592,17 +673,23 @@ int disk_table_begin_walk(const struct disk_table *t, struct disk_walk *walk, vo
                           _Atomic uint64_t *steps)
 {
     struct disk_sorted *sorted = calloc(t->count + 1, sizeof *sorted);
-    size_t count = 0;
+    size_t count = 0, hidden_bytes = 0;
 
     if (sorted == NULL)
         return -ERR_NOMEM;
-    for (const struct disk_shard *shard = t->shards; shard < t->shards + DISK_TABLE_SHARDS; shard++)
-        for (size_t i = 0; i < shard->slot_count; i++)
-            if (shard->slots[i].node != NULL)
-                sorted[count++].node = shard->slots[i].node;
-    ASSERT(count == t->count);
+    for (const struct disk_shard *s = t->shards; s < t->shards + DISK_TABLE_SHARDS; s++) {
+        for (size_t i = 0; i < s->slot_count; i++) {
+            const struct disk_node *n = s->slots[i].node;
+
+            if (n != NULL && t->overlay.bulks.spans > 0 && is_hidden(t, disk_node_key(n)))
+                hidden_bytes += disk_node_key(n).len + n->value_len;
+            else if (n != NULL)
+                sorted[count++].node = n;
+        }
+    }
+    ASSERT(count == t->count || hidden_bytes > 0);
     sort_nodes(&(struct sorting){.steps = steps}, sorted, count, 0, false);
-    *walk = (struct disk_walk){.next = sorted, .left = count};
+    *walk = (struct disk_walk){sorted, count, hidden_bytes};
     *memory = sorted;
     return 0;
 }

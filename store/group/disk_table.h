@@ -4,6 +4,8 @@
  * Most head rows are flushed before any cursor comes near them. So a large table only notes a new head row in one of 1,024
  * bins, by the first bits of its id. A cursor that reaches the range of a bin has its rows listed in the overlay.
  *
+ * A deleted span only hides the nodes in it. They become tombstones if a row is ever put there again.
+ *
  * No row is freed before its table. A flush may walk a table that no longer changes while the event loop reads it. */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_TABLE_H
 #define CLOCKWISE_STORE_GROUP_DISK_TABLE_H
@@ -92,8 +94,15 @@ int disk_table_reserve(struct disk_table *t, const struct disk_room *room);
 void disk_table_store(struct disk_table *t, const struct data_effect *effect, uint64_t hash,
                       struct group_overlay_queue *queue);
 
-/* Store all nodes of a newer table. All or none: 0 or -ERR_NOMEM. */
-int disk_table_merge(struct disk_table *t, const struct disk_table *newer);
+/* Take over a span, or a batch none of whose rows has a node. The queue is drained. */
+void disk_table_add_bulk(struct disk_table *t, struct group_bulk *bulk);
+
+/* Store all nodes of a newer table, and take over its bulk changes likewise. All or none: 0 or -ERR_NOMEM. */
+int disk_table_merge(struct disk_table *t, struct disk_table *newer);
+
+/* What the table says of a row: 0, -ERR_NOTFOUND, DISK_TABLE_UNCHANGED, or an error of group_bulk_value(). */
+#define DISK_TABLE_UNCHANGED 1
+int disk_table_get(struct disk_table *t, struct slice key, uint64_t hash, struct slice *value);
 
 struct disk_node *disk_table_find(const struct disk_table *t, struct slice key, uint64_t hash);
 
@@ -114,7 +123,7 @@ struct disk_walk {
     uint64_t passed_bytes; /* of keys and values */
 };
 
-/* Sort the nodes, and go to the first node. It blocks. The walk uses *memory, which the caller frees.
+/* Sort the nodes that no span hides, and go to the first node. It blocks. The walk uses *memory, which the caller frees.
  * *steps rises during the sort. 0 or -ERR_NOMEM. */
 int disk_table_begin_walk(const struct disk_table *t, struct disk_walk *walk, void **memory,
                           _Atomic uint64_t *steps);

@@ -25,6 +25,12 @@ struct disk_progress {
     uint64_t complete;
 };
 
+/* Of a key in the memory tables. */
+static inline uint64_t disk_tree_hash(const struct disk_tree *t, struct slice key)
+{
+    return hash64_seed(key.data, key.len, t->id);
+}
+
 /* The key of the sentinel, which no row may have: DATA_ROW_KEY_MAX bytes of 0xff. */
 struct slice disk_tree_end(void);
 

@@ -129,19 +129,26 @@ static void note_torn(struct offline_rows *r, const struct data_row *row)
         r->error = -ERR_NOMEM;
 }
 
+static int note_effect(void *arg, const struct data_effect *effect)
+{
+    struct offline_rows *r = arg;
+    struct data_state state;
+
+    if (effect->kind != DATA_EFFECT_DELETE_SPAN)
+        note_torn(r, &effect->row);
+    if (r->torn_up_to == UINT64_MAX && slice_equal(effect->row.key, state_key()) &&
+        data_row_decode_state(effect->row.value, &state) == 0)
+        r->torn_up_to = state.generation;
+    return 0;
+}
+
+/* The scan walks only nodes. */
 static int apply_effects(void *arg, struct slice effects)
 {
     struct offline_rows *r = arg;
-    struct data_effect effect;
-    struct data_state state;
+    int err = r->lost_entries ? data_effects_expand(effects, note_effect, r) : 0;
 
-    for (struct slice rest = effects; r->lost_entries && data_effects_next(&rest, &effect) == 0;) {
-        note_torn(r, &effect.row);
-        if (r->torn_up_to == UINT64_MAX && slice_equal(effect.row.key, state_key()) &&
-            data_row_decode_state(effect.row.value, &state) == 0)
-            r->torn_up_to = state.generation;
-    }
-    return disk_rows_apply(r->logged, effects);
+    return err != 0 ? err : disk_rows_apply_expanded(r->logged, effects);
 }
 
 /* Drop each key that the damaged bytes still seem to change, or it would keep an older value. */
@@ -184,8 +191,8 @@ static int apply_state_row(void *arg, struct slice effects)
     struct data_effect effect;
     int err = 0;
 
-    while (err == 0 && data_effects_next(&effects, &effect) == 0)
-        if (slice_equal(effect.row.key, state_key()))
+    while (err == 0 && data_effects_next_logged(&effects, &effect) == 0)
+        if (effect.kind == DATA_EFFECT_PUT && slice_equal(effect.row.key, state_key()))
             err = offline_rows_change(r->logged, effect.row.key, &effect.row.value);
     return err;
 }
@@ -231,7 +238,8 @@ static int merge_row(void *arg, struct slice key, struct slice value)
             break;
         err = n->exists ? m->each(m->arg, disk_node_key(n), disk_node_value(n)) : 0;
     }
-    return err != 0 || order == 0 || slice_equal(key, disk_tree_end())
+    return err != 0 || order == 0 || slice_equal(key, disk_tree_end()) ||
+                   group_bulk_span_at(m->rows->logged->live.overlay.bulks.oldest, key) != NULL
                ? err
                : m->each(m->arg, key, value);
 }

@@ -86,6 +86,10 @@ int runs_stored_value(struct runs_cursor *c, struct stored_value *value);
 /* Verify both copies of each dictionary. After -ERR_CORRUPT all rows may still be readable: see runs_repair_dictionaries(). `v` may be NULL. */
 int runs_check_dictionaries(struct runs_view *v);
 
+/* Add up the bytes of the ranges that lie wholly between a key and *end. Once they reach `most`, lower *end to the end of that range. */
+int runs_measure_span(struct runs_view *v, enum lmdb_db table, struct slice from,
+                      struct run_key *end, uint64_t most, uint64_t *bytes);
+
 /* A range, by one of its keys. All zero is the first range of the first table. */
 struct runs_place {
     enum lmdb_db table;

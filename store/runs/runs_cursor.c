@@ -142,6 +142,26 @@ int runs_stored_value(struct runs_cursor *c, struct stored_value *value)
     return err;
 }
 
+int runs_measure_span(struct runs_view *v, enum lmdb_db table, struct slice from,
+                      struct run_key *end, uint64_t most, uint64_t *bytes)
+{
+    struct runs_range range;
+    struct run_key next;
+    int err = runs_view_range(v, table, from, &range);
+
+    for (bool is_whole = false; err == 0 && runs_range_following(&range, &next) &&
+                                slice_compare_short(run_key_slice(&next), run_key_slice(end)) < 0;
+         is_whole = true) {
+        *bytes += is_whole ? runs_range_bytes(&range) : 0;
+        if (*bytes > most) {
+            *end = next;
+            break;
+        }
+        err = runs_view_range(v, table, run_key_slice(&next), &range);
+    }
+    return err;
+}
+
 bool runs_take_costly_range(struct runs_view *v, struct runs_place *out)
 {
     if (v == NULL || !v->has_costly)

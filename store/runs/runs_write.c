@@ -11,8 +11,10 @@ enum {
     SKIPPED_MAX = 256,     /* ranges in one runs_reclaim() */
     DELETE_COST = 512,     /* bytes of a transaction's limit, for a large value */
     DELETE_PAGE_COST = 64, /* and for each page of a long body */
-    APPEND_SHARE = 3, /* of a new range's size, from which rows are worth a range of their own */
-    BODY_TXNS = 8,    /* that long bodies may fill in one batch */
+    APPEND_SHARE = 3,  /* of a new range's size, from which rows are worth a range of their own */
+    BODY_TXNS = 8,     /* that long bodies may fill in one batch */
+    DROPPED_SHARE = 8, /* times batch_bytes of whole ranges are dropped in one batch */
+    DROPPED_VALUE_ROWS = 8192, /* a larger range may have too many bodies to free them at once */
 };
 
 /* In the list of changes. The key and the value follow. */
@@ -576,6 +578,88 @@ void runs_put_stored(struct runs_batch *b, enum lmdb_db table, struct slice key,
 void runs_delete(struct runs_batch *b, enum lmdb_db table, struct slice key)
 {
     add_change(b, table, &(struct run_row){key, slice_str(""), RUN_TOMBSTONE});
+}
+
+/* 1 if a row of the open range from this key on may have pages of its own. */
+static int has_bodies(struct runs_batch *b, struct slice key)
+{
+    int rc = b->has_long_values || !has_long_rows(b->table) ? 0 : prefetch_large(b, key);
+
+    if (rc < 0 || !has_long_rows(b->table))
+        return rc;
+    return b->has_long_values ||
+           (!b->has_no_more_large && runs_range_contains(&b->range, run_key_slice(&b->next_large)));
+}
+
+/* Can the open range, which ends within the span, be dropped whole? The cursor is at its first row. */
+static bool is_droppable(struct runs_batch *b, struct slice from, int bodies)
+{
+    const struct run_row *first = run_merge_row(&b->input);
+    uint64_t rows = 0;
+
+    for (uint32_t i = 0; i < b->range.count; i++)
+        rows += b->range.runs[i].rows;
+    return first != NULL && slice_compare_short(first->key, from) >= 0 &&
+           (bodies == 0 || rows <= DROPPED_VALUE_ROWS);
+}
+
+/* Delete the rows of the open range up to `end`. Returns 1 if the batch has no room for all of them. */
+static int delete_in_range(struct runs_batch *b, struct run_key *from, struct slice end,
+                           bool reaches_end_of_range)
+{
+    struct run_source *source = &b->edit.view->source;
+    const struct runs_range *r = &b->range;
+    int bodies = has_bodies(b, run_key_slice(from));
+    int err = bodies < 0
+                  ? bodies
+                  : run_merge_seek(&b->input, source, r->runs, r->count, slice_str(""), b->pages);
+    bool drops = err == 0 && reaches_end_of_range && is_droppable(b, run_key_slice(from), bodies);
+
+    if (err == 0 && !drops)
+        err = run_merge_seek(&b->input, source, r->runs, r->count, run_key_slice(from), b->pages);
+    for (const struct run_row *row; err == 0 && (!drops || bodies) &&
+                                    (row = run_merge_row(&b->input)) != NULL &&
+                                    slice_compare_short(row->key, end) < 0;) {
+        struct run_row tombstone = {row->key, slice_str(""), RUN_TOMBSTONE};
+
+        if (!drops && b->change_count > 0 && !runs_has_room(b, b->table, row->key)) {
+            run_key_set(from, row->key);
+            return 1;
+        }
+        if (row->kind != RUN_TOMBSTONE)
+            err = drops ? replace_value(b, &tombstone) : collect(b, tombstone);
+        err = err < 0 ? err : run_merge_next(&b->input);
+    }
+    if (err != 0 || !drops)
+        return err;
+    err = runs_edit_remove_range(&b->edit, b->table, r, r->count);
+    b->range.count = b->range.garbage = 0;
+    b->is_new = true;
+    return err;
+}
+
+void runs_delete_span(struct runs_batch *b, enum lmdb_db table, struct run_key *from,
+                      struct slice end)
+{
+    ASSERT(b->written_tables == 0 && slice_compare_short(run_key_slice(from), end) < 0);
+    for (bool goes_on = true; goes_on;) {
+        struct run_key next;
+
+        open_range(b, table, run_key_slice(from));
+        if (b->error != 0)
+            return;
+        goes_on = runs_range_following(&b->range, &next) &&
+                  slice_compare_short(run_key_slice(&next), end) <= 0;
+        int rc = delete_in_range(b, from, end, goes_on);
+
+        b->error = rc < 0 ? rc : 0;
+        if (rc != 0)
+            return;
+        run_key_set(from, goes_on ? run_key_slice(&next) : end);
+        goes_on = goes_on && !slice_equal(run_key_slice(from), end) && b->change_count == 0 &&
+                  has_room_for_bodies(b) &&
+                  b->edit.retired_bytes < DROPPED_SHARE * (uint64_t)b->options.batch_bytes;
+    }
 }
 
 void runs_clear(struct runs_batch *b, enum lmdb_db table)

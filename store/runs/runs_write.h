@@ -67,6 +67,11 @@ void runs_put_plain(struct runs_batch *b, enum lmdb_db table, struct slice key, 
 void runs_put_stored(struct runs_batch *b, enum lmdb_db table, struct slice key,
                      const struct stored_value *value);
 
+/* Delete the rows from *from up to `end`, as far as the batch has room, and advance *from. It drops the ranges in between with
+ * their values, and writes tombstones only in the others. It is the batch's only change. */
+void runs_delete_span(struct runs_batch *b, enum lmdb_db table, struct run_key *from,
+                      struct slice end);
+
 /* Before a table's changes: delete all its runs, and set its `rows` to 0. */
 void runs_clear(struct runs_batch *b, enum lmdb_db table);
 

@@ -8,11 +8,13 @@
  * outside recovery is cut, so that a short run has several rounds.
  * Before the rounds, --refills times a replica loses power while it receives a snapshot, and must then complete that.
  * Sorted runs travel as row batches, so those cuts hit their appends.
+ * And --bulk times it loses power while it applies and flushes row batches and deleted spans.
  * The replica converts a B-tree above --btree-bytes to sorted runs. With 0 it keeps the B-tree. */
 #include "base/log.h"
 #include "store/fs/file.h"
 #include "store/offline/offline_log.h"
 #include "store/runs/runs_view.h"
+#include "tests/crash/bulk_rig.h"
 #include "tests/crash/commit_rig.h"
 #include "tests/crash/group_rig.h"
 #include "tests/crash/recorder.h"
@@ -23,7 +25,7 @@
 #include <unistd.h>
 
 enum { EXTRA_STATES = 20000, STEPS = 150, WRITES_MAX = 4096, ROUNDS_PER_REPLICA = 3 };
-enum { REPLICAS_MAX = 8, BALLAST_ROWS = 900, BALLAST_BYTES = 12000 };
+enum { REPLICAS_MAX = 8, BALLAST_ROWS = 900, BALLAST_BYTES = 12000, BULK_ENTRIES = 40 };
 
 struct write {
     struct rig_image image;
@@ -430,9 +432,57 @@ static void cut_refills(struct rand *rand)
     ASSERT(seen.resumed > 0);
 }
 
+static void cut_bulk_changes(struct rand *rand, uint64_t cuts)
+{
+    static struct bulk_model model;
+    const struct bulk_model empty = {.seed = rand_next(rand), .keys = 3000, .long_share = 30};
+    struct rig *r = &replicas->live;
+    size_t synced_at[BULK_ENTRIES] = {0};
+    uint64_t mixed = 0;
+
+    start_replicas();
+    recorder_begin(live_dir);
+    init_rig(r, replicas, live_dir);
+    rig_found(r);
+    open_receiver(r, live_dir);
+    size_t first = recorder_now();
+
+    for (model = empty; r->image.last + 1 < BULK_ENTRIES;) {
+        bulk_random_entry(&model, &r->effects, (uint32_t)r->image.last + 1);
+        bulk_commit(r);
+        synced_at[r->image.last] = recorder_now();
+        if (rand_below(rand, 3) == 0)
+            rig_flush(r);
+    }
+    rig_close(r);
+    recorder_end();
+    for (uint64_t i = 1, moments = recorder_now() - first; i <= cuts; i++) {
+        size_t at = first + moments * i / cuts;
+
+        recorder_make(cut_dir, at, rand);
+        open_receiver(r, cut_dir);
+        ASSERT(!r->disk->stored.damaged);
+        ASSERT(r->image.last + 1 == BULK_ENTRIES || synced_at[r->image.last + 1] > at);
+        mixed += r->disk->stored.complete > r->applied;
+        bulk_catch_up(r);
+        model = empty;
+        for (uint32_t index = 2; index <= r->image.last; index++)
+            bulk_random_entry(&model, NULL, index);
+        const struct data_keyspace rows = bulk_rows_of(r);
+
+        rig_flush(r);
+        bulk_check(&model, &rows, 0, model.keys);
+        rig_close(r);
+        recorder_remove(cut_dir);
+    }
+    printf("%" PRIu64 " of %" PRIu64 " power cuts interrupted a flush of bulk changes\n", mixed,
+           cuts);
+    ASSERT(mixed > 0);
+}
+
 int main(int argc, char **argv)
 {
-    uint64_t states = 2000, seed = rand_id() % 1000000;
+    uint64_t states = 2000, bulk_cuts = 0, seed = rand_id() % 1000000;
     const char *tmp = getenv("TMPDIR");
     char root[FILE_PATH];
     struct rand rand;
@@ -444,11 +494,12 @@ int main(int argc, char **argv)
                            : strcmp(argv[i], "--replicas") == 0    ? &replica_count
                            : strcmp(argv[i], "--sample") == 0      ? &sample
                            : strcmp(argv[i], "--refills") == 0     ? &refills
+                           : strcmp(argv[i], "--bulk") == 0        ? &bulk_cuts
                                                                    : NULL;
 
         if (i + 1 == argc || option == NULL) {
             fprintf(stderr, "usage: group-crash [--states N] [--seed N] [--btree-bytes N] "
-                            "[--replicas N] [--sample N] [--refills N]\n");
+                            "[--replicas N] [--sample N] [--refills N] [--bulk N]\n");
             return 2;
         }
         *option = strtoull(argv[i + 1], NULL, 10);
@@ -469,6 +520,8 @@ int main(int argc, char **argv)
     rand_seed(&rand, seed);
     if (refills > 0)
         cut_refills(&rand);
+    if (bulk_cuts > 0)
+        cut_bulk_changes(&rand, bulk_cuts);
     for (uint64_t round = 0; goes_on(states); round++)
         run_round(&rand, round % ROUNDS_PER_REPLICA == 0, states);
     for (struct replica *p = replicas; p < replicas + replica_count; p++) {

@@ -148,7 +148,7 @@ void changes_applied(const struct raft_entry *entry)
 {
     struct data_effect effect;
 
-    for (struct slice rest = entry->data; data_effects_next(&rest, &effect) == 0;) {
+    for (struct slice rest = entry->data; data_effects_next_logged(&rest, &effect) == 0;) {
         if (effect.kind == DATA_EFFECT_PUT &&
             (data_is_extent(effect.row.key) || effect.row.key.data[0] == DATA_SPACE_PINS))
             note_string(effect.row);

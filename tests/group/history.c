@@ -161,7 +161,7 @@ void history_applied(const struct raft_entry *entry, uint32_t era)
 {
     struct data_effect effect;
 
-    for (struct slice rest = entry->data; data_effects_next(&rest, &effect) == 0;) {
+    for (struct slice rest = entry->data; data_effects_next_logged(&rest, &effect) == 0;) {
         if (effect.row.key.data[0] != MARK_SPACE)
             continue;
         struct execution *e = &executions[load_le32(effect.row.key.data + 1)];

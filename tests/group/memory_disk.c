@@ -17,6 +17,7 @@
 #define SNAPSHOTS LIMIT_RAFT_MEMBERS
 /* The log is discarded although a follower needs it once it is this many flushes long. */
 #define FLUSHES_KEPT 4
+#define SPAN_ROWS    64
 #define SAVED_PIECES 4 /* one in so many checkpoints survives a restart */
 
 /* A sync or a flush in the background. */
@@ -554,6 +555,23 @@ static int disk_next(void *context, struct data_row *row)
     return read_row(d, d->cursor, row);
 }
 
+/* A span ends after a few rows, so that the tiny values of a simulation need several. */
+static int disk_limit_span(void *context, struct slice from, struct data_row_key *end,
+                           bool is_large)
+{
+    struct memory_disk *d = expire(context);
+    bool equal;
+    size_t at = memory_rows_seek(&d->live.rows, from, &equal) + 1 + rand_below(&d->rand, SPAN_ROWS);
+
+    if (rand_below(&d->rand, 8) == 0)
+        return is_large ? DATA_SPAN_BUSY : DATA_DECLINED;
+    if (at < memory_rows_seek(&d->live.rows, data_row_slice(end), &equal)) {
+        end->len = 0;
+        data_row_add_bytes(end, d->live.rows.at[at]->row.key);
+    }
+    return 0;
+}
+
 static void disk_mark_damaged(void *context)
 {
     notice_damage(expire(context));
@@ -643,6 +661,7 @@ static const struct group_disk callbacks = {
     .get = disk_get,
     .seek = disk_seek,
     .next = disk_next,
+    .limit_span = disk_limit_span,
     .mark_damaged = disk_mark_damaged,
     .snapshot_bytes = disk_count_rows,
     .drop_rows = disk_drop_rows,

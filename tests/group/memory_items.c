@@ -92,18 +92,36 @@ void memory_rows_set(struct items *rows, struct slice key, struct item *item)
         memory_items_insert(rows, at, item);
 }
 
+static int verify_effect(void *rows, const struct data_effect *e)
+{
+    (void)rows;
+    (void)e;
+    return 0;
+}
+
+static int apply_effect(void *rows, const struct data_effect *e)
+{
+    bool equal;
+
+    if (e->kind == DATA_EFFECT_DELETE_SPAN)
+        memory_items_remove(rows, memory_rows_seek(rows, e->row.key, &equal),
+                            memory_rows_seek(rows, e->row.value, &equal));
+    else
+        memory_rows_set(rows, e->row.key,
+                        e->kind == DATA_EFFECT_PUT ? memory_item_new((struct raft_entry){0}, e->row)
+                                                   : NULL);
+    return 0;
+}
+
 int memory_rows_apply(struct items *rows, struct slice effects)
 {
-    struct data_effect e;
+    int err = data_effects_expand(effects, verify_effect, NULL);
 
-    for (struct slice rest = effects; rest.len > 0;)
-        if (data_effects_next(&rest, &e) != 0)
-            return -ERR_FORMAT;
-    while (data_effects_next(&effects, &e) == 0)
-        memory_rows_set(rows, e.row.key,
-                        e.kind == DATA_EFFECT_PUT ? memory_item_new((struct raft_entry){0}, e.row)
-                                                  : NULL);
-    return 0;
+    /* Effects are absolute, so an attempt may follow one that has run out of memory. */
+    while (err == -ERR_NOMEM || err == 0)
+        if ((err = data_effects_expand(effects, apply_effect, rows)) == 0)
+            break;
+    return err;
 }
 
 void memory_rows_mix(struct items *rows, const struct items *newer, uint64_t salt)

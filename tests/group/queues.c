@@ -275,7 +275,7 @@ void queues_applied(const struct raft_entry *entry)
 {
     struct data_effect effect;
 
-    for (struct slice rest = entry->data; data_effects_next(&rest, &effect) == 0;) {
+    for (struct slice rest = entry->data; data_effects_next_logged(&rest, &effect) == 0;) {
         if (effect.row.key.data[0] != MARK_SPACE)
             continue;
         uint32_t pop = load_le32(effect.row.key.data + 1), element = pops[pop].element;

@@ -113,7 +113,7 @@ void txn_record_applied(const struct raft_entry *entry)
 {
     struct data_effect effect;
 
-    for (struct slice rest = entry->data; data_effects_next(&rest, &effect) == 0;) {
+    for (struct slice rest = entry->data; data_effects_next_logged(&rest, &effect) == 0;) {
         if (effect.row.key.data[0] == MARK_SPACE)
             points[load_le32(effect.row.key.data + 1)].effect = TXN_CERTAINLY;
         if (effect.row.key.data[0] == DATA_SPACE_INTENTS && chance(1))

@@ -27,20 +27,17 @@ void group_log_reader_free(struct group_log_reader *reader)
     memset(reader, 0, sizeof *reader);
 }
 
-static int add_effects(struct group_log_reader *reader, struct slice effects)
+/* A span holds only garbage. The backup keeps its garbage row, by which a restored database deletes it. */
+static int add_effect(void *arg, const struct data_effect *effect)
 {
-    struct data_effect effect;
-    int rc = 0;
+    struct group_log_reader *reader = arg;
 
-    while (rc == 0 && effects.len > 0 && (rc = data_effects_next(&effects, &effect)) == 0) {
-        if (effect.row.key.data[0] != DATA_SPACE_STATE)
-            rc = group_copy_add_effect(&reader->copy, &effect, &reader->records);
-        else if (data_row_decode_state(effect.row.value, &reader->state) != 0)
-            rc = -ERR_FORMAT;
-        else
-            reader->has_state = true;
-    }
-    return rc;
+    if (effect->kind == DATA_EFFECT_DELETE_SPAN)
+        return 0;
+    if (effect->row.key.data[0] != DATA_SPACE_STATE)
+        return group_copy_add_effect(&reader->copy, effect, &reader->records);
+    reader->has_state = true;
+    return data_row_decode_state(effect->row.value, &reader->state) != 0 ? -ERR_FORMAT : 0;
 }
 
 /* A leader starts no batch before the previous one is logged or abandoned. So one that has not ended at a mark never will. */
@@ -79,7 +76,9 @@ static int step(struct group_log_reader *reader, const struct raft_host *log, si
     }
     *work += entry.data.len + RAFT_ENTRY_OVERHEAD;
     reader->last = index;
-    return entry.kind == RAFT_ENTRY_DATA ? add_effects(reader, group_fragment_effects(&entry)) : 0;
+    return entry.kind == RAFT_ENTRY_DATA
+               ? data_effects_expand(group_fragment_effects(&entry), add_effect, reader)
+               : 0;
 }
 
 bool group_log_reader_fill(struct group_log_reader *reader, const struct group_replica *r)

@@ -160,7 +160,8 @@ struct data_txn {
     bool imports;
     bool hides_expired; /* a client's command runs during an import */
 
-    bool skips_due; /* a step of expiry has skipped a locked key */
+    bool skips_due;   /* a step of expiry has skipped a locked key */
+    bool awaits_span; /* data_reclaim_step() can go on only when the disk has deleted a span */
 
     /* Not NULL while a copy moves the cursor: see `copy_values` in core/linearizable/group/group_disk.h. */
     struct stored_value *copied;
@@ -325,8 +326,8 @@ uint64_t data_expire_step(struct data_txn *txn, uint32_t most);
  * data_expire_step() and hash_expiry_step() must have found, in this transaction, that nothing more is due. */
 void data_rewind_time(struct data_txn *txn);
 
-/* Delete up to `most` rows that FLUSHDB or a deleted value left behind. Returns false once none
- * remain. It takes no revision, and clients see no change. */
+/* Delete up to `most` rows, or spans of rows, that FLUSHDB or a deleted value left behind. Returns false once none
+ * remain, or with `awaits_span`. It takes no revision, and clients see no change. */
 bool data_reclaim_step(struct data_txn *txn, uint32_t most);
 
 #endif

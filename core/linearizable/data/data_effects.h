@@ -5,6 +5,10 @@
  *
  *   put      0x01  key length  key  value length  value
  *   delete   0x02  key length  key
+ *   batch    0x03  key length  its first key  length  a row batch (base/row_batch.h), whose rows it puts
+ *   span     0x04  key length  key  length  end     deletes all rows from the key up to, but without, the end
+ *
+ * The last two are *bulk effects*. Only a log has them, from PROTOCOL_ROW_BATCHES and PROTOCOL_SPAN_DELETES on.
  *
  * Every record is absolute: counts and revisions arrive as whole rows. Replay reads no state.
  * Replaying the log from any earlier entry onto a half-written state gives the same rows. */
@@ -14,7 +18,14 @@
 #include "base/buf.h"
 #include "core/linearizable/data/data_keyspace.h"
 
-enum data_effect_kind { DATA_EFFECT_PUT = 1, DATA_EFFECT_DELETE = 2 };
+struct row_batch;
+
+enum data_effect_kind {
+    DATA_EFFECT_PUT = 1,
+    DATA_EFFECT_DELETE,
+    DATA_EFFECT_BATCH,
+    DATA_EFFECT_DELETE_SPAN
+};
 
 struct data_effect {
     enum data_effect_kind kind;
@@ -27,7 +38,26 @@ int data_effects_add(struct buf *effects, enum data_effect_kind kind, struct sli
                      const struct slice *parts, size_t count, struct data_effect *added);
 
 /* Decode the first record of *rest and advance *rest. The slices of *effect point into the input.
- * 0, -ERR_NOTFOUND at the end, or -ERR_FORMAT. Safe on untrusted input. */
+ * 0, -ERR_NOTFOUND at the end, or -ERR_FORMAT. Safe on untrusted input. A bulk effect counts as malformed. */
 int data_effects_next(struct slice *rest, struct data_effect *effect);
+
+/* The same for the effects of a transaction or of a log entry, which may be bulk effects. */
+int data_effects_next_logged(struct slice *rest, struct data_effect *effect);
+
+static inline bool data_effect_is_bulk(const struct data_effect *effect)
+{
+    return effect->kind >= DATA_EFFECT_BATCH;
+}
+
+/* Verify the rows of a DATA_EFFECT_BATCH, as row_batch_open() does. 0 or -ERR_FORMAT. */
+int data_effects_open_batch(const struct data_effect *effect, struct row_batch *rows);
+
+/* Call `each` for all logged effects, but for a batch's puts in place of the batch. Returns its first error, -ERR_FORMAT or
+ * -ERR_NOMEM. */
+int data_effects_expand(struct slice effects,
+                        int (*each)(void *arg, const struct data_effect *effect), void *arg);
+
+/* An `each` that appends the effect to a struct buf. */
+int data_effects_append(void *buf, const struct data_effect *effect);
 
 #endif

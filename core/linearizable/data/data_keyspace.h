@@ -60,7 +60,14 @@ enum data_lock_request {
     DATA_LOCK_WRITE_ALL
 };
 
+/* A host does not take a bulk effect, so the transaction must change the rows one by one. */
+#define DATA_DECLINED 1
+/* It is still deleting an earlier part of the span. */
+#define DATA_SPAN_BUSY 2
+
+struct data_effect;
 struct data_keyspace;
+struct data_row_key;
 struct data_txn;
 struct resp_out;
 
@@ -232,6 +239,11 @@ struct data_keyspace {
 
     /* For probes: like `get`, but without the changes of the current transaction. May be NULL. */
     int (*get_original)(void *context, struct slice key, struct slice *value);
+
+    /* Make a bulk effect (data_effects.h), or return DATA_DECLINED. Both may be NULL. For `delete_span`, see `limit_span` in
+     * core/linearizable/group/group_disk.h. */
+    int (*put_batch)(void *context, const struct data_effect *effect);
+    int (*delete_span)(void *context, struct slice from, struct data_row_key *end, bool is_large);
 };
 
 #endif

@@ -94,6 +94,28 @@ void data_pin_delete_row(struct data_txn *txn, struct slice key)
     data_txn_delete(txn, key);
 }
 
+void data_pin_limit_span(struct data_txn *txn, struct slice key, struct data_row_key *end)
+{
+    uint8_t padded[DATA_TABLE_PREFIX + 8] = {0};
+    struct data_row_key first;
+    struct data_row row;
+    struct data_pin pin;
+
+    memcpy(padded, key.data, key.len < sizeof padded ? key.len : sizeof padded);
+    uint8_t table = padded[DATA_TABLE_PREFIX - 1];
+    uint64_t generation = table == DATA_TABLE_ELEMENT  ? load_be64(padded + DATA_TABLE_PREFIX)
+                          : table < DATA_TABLE_ELEMENT ? 0
+                                                       : UINT64_MAX;
+    struct slice from =
+        key_in(&first, TABLE_PINS, (struct data_reference){load_be64(padded + 1), generation, 0});
+
+    if (data_txn_seek(txn, slice_of(from.data, PREFIX_BYTES), from, &row) &&
+        decode(txn, row, &pin) &&
+        slice_compare(data_row_elements(&first, pin.string.epoch, pin.string.generation),
+                      data_row_slice(end)) < 0)
+        *end = first;
+}
+
 struct slice data_pin_read(struct data_txn *txn, struct data_reference string, uint64_t extent)
 {
     const struct data_place place = {string.epoch, string.generation, extent * DATA_EXTENT_CHUNKS};

@@ -30,6 +30,9 @@ bool data_pin_holds(struct data_txn *txn, uint64_t generation);
 /* Like data_txn_delete(), for a row that may be a pinned extent. The key must not point into a row. */
 void data_pin_delete_row(struct data_txn *txn, struct slice key);
 
+/* Lower *end to the first pinned string that has rows at or after this key of an epoch. It moves the cursor. */
+void data_pin_limit_span(struct data_txn *txn, struct slice key, struct data_row_key *end);
+
 /* One extent of a pinned string, until the next row access. Empty after a failure. */
 struct slice data_pin_read(struct data_txn *txn, struct data_reference string, uint64_t extent);
 

@@ -289,9 +289,11 @@ bool data_split_trim_step(struct data_txn *txn, uint32_t most)
     struct data_head head;
     struct data_row row;
     size_t count = 0, bytes = 0;
-    bool more = data_txn_seek(txn, prefix, data_row_head(&from, state->epoch, id), &row);
 
     ASSERT(most > 0 && most <= LIMIT_DATA_STEP);
+    data_txn_omit_values(txn, true);
+    bool more = data_txn_seek(txn, prefix, data_row_head(&from, state->epoch, id), &row);
+
     /* A delete would move the cursor, so the keys are listed first. */
     for (uint32_t seen = 0; more && data_txn_row_id(txn, row.key, &id) &&
                             data_key_decode(txn, id, row.value, &head, &name);
@@ -305,6 +307,7 @@ bool data_split_trim_step(struct data_txn *txn, uint32_t most)
         foreign[count++] = (struct foreign_key){id, head};
         txn->reclaimed_bytes += row.value.len;
     }
+    data_txn_omit_values(txn, false);
     for (size_t i = 0; i < count; i++)
         data_key_drop_foreign(txn, foreign[i].id, &foreign[i].head);
     split.trim_position = id.high;

@@ -12,8 +12,10 @@
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/data/data_split.h"
+#include "core/planted.h"
 
 #define RECLAIM_BYTES (256u << 10) /* that one step reads */
+#define SPAN_STRING   (4u << 20)   /* bytes, from which a string is worth a span */
 
 /* Returns the work done. */
 static uint32_t expire_head(struct data_txn *txn, struct hash128 id, uint64_t due_ms, uint32_t most,
@@ -121,6 +123,7 @@ struct reclaim {
     struct data_txn *txn;
     uint32_t rows_left;
     uint64_t bytes;
+    bool waits; /* for the disk to delete a span */
 };
 
 static bool has_done_enough(const struct reclaim *r)
@@ -128,11 +131,37 @@ static bool has_done_enough(const struct reclaim *r)
     return r->rows_left == 0 || r->bytes >= RECLAIM_BYTES || r->txn->error != 0;
 }
 
-/* Delete rows that have the prefix, and sort before `end` unless that is empty. Returns true if none is left. */
-static bool delete_range(struct reclaim *r, struct slice prefix, struct slice end)
+/* Returns false if the rows must be deleted one by one. */
+static bool delete_span(struct reclaim *r, struct slice from, const struct data_row_key *end,
+                        bool is_large, bool *ended)
+{
+    struct data_row_key reached = *end;
+    int rc = data_txn_delete_span(r->txn, from, &reached, is_large);
+
+    *ended = rc == 0 && (slice_equal(data_row_slice(&reached), data_row_slice(end)) ||
+                         COORD_BUG(GROUP_ARCHIVE_SPAN_ENDS_EARLY));
+    r->waits = rc == DATA_SPAN_BUSY;
+    return rc != DATA_DECLINED;
+}
+
+/* Only the deletion of single rows copies the strings that the change stream still needs. */
+static bool delete_epoch_span(struct reclaim *r, struct slice from, const struct data_row_key *end,
+                              const struct data_row_key *first, const struct data_row_key *last)
+{
+    struct data_row_key unpinned = *end;
+
+    if (!COORD_BUG(GROUP_SPAN_TAKES_PINNED))
+        data_pin_limit_span(r->txn, data_row_slice(first), &unpinned);
+    return slice_compare(data_row_slice(last), data_row_slice(&unpinned)) < 0 &&
+           delete_span(r, from, &unpinned, true, &(bool){false});
+}
+
+/* Delete rows from a prefix up to `end`: of the old epochs, or of one generation. Returns true if none is left. */
+static bool delete_range(struct reclaim *r, struct slice prefix, const struct data_row_key *end)
 {
     struct data_txn *txn = r->txn;
     struct data_row_key *keys = (void *)data_txn_scratch(txn, r->rows_left * sizeof *keys);
+    const struct reclaim before = *r;
     struct data_row row;
     uint32_t count = 0;
     bool ended = false;
@@ -141,7 +170,7 @@ static bool delete_range(struct reclaim *r, struct slice prefix, struct slice en
     while (!ended && !has_done_enough(r)) {
         ended = !(count == 0 ? data_txn_seek(txn, prefix, prefix, &row)
                              : data_txn_next(txn, prefix, &row)) ||
-                (end.len > 0 && slice_compare(row.key, end) >= 0);
+                slice_compare(row.key, data_row_slice(end)) >= 0;
         if (ended)
             break;
         keys[count].len = 0;
@@ -150,6 +179,14 @@ static bool delete_range(struct reclaim *r, struct slice prefix, struct slice en
         r->bytes += row.key.len + row.value.len;
     }
     data_txn_omit_values(txn, false);
+    if (!ended && count > 0 &&
+        (prefix.len < DATA_TABLE_PREFIX
+             ? delete_epoch_span(r, prefix, end, &keys[0], &keys[count - 1])
+             : delete_span(r, prefix, end, false, &ended))) {
+        r->rows_left = before.rows_left;
+        r->bytes = before.bytes;
+        return ended;
+    }
     for (uint32_t i = 0; i < count; i++)
         data_pin_delete_row(txn, data_row_slice(&keys[i]));
     return ended;
@@ -204,8 +241,9 @@ static bool delete_extents(struct reclaim *r, uint64_t generation, uint64_t size
 static bool reclaim_generation(struct reclaim *r, uint64_t generation, struct slice garbage)
 {
     struct data_txn *txn = r->txn;
-    struct data_row_key key;
+    struct data_row_key key, end;
     uint64_t size;
+    bool ended;
 
     /* A restored row may have any value. */
     if (!varint_take(&garbage, &size) || size > LIMIT_STRING)
@@ -214,10 +252,15 @@ static bool reclaim_generation(struct reclaim *r, uint64_t generation, struct sl
         put_garbage(txn, data_row_retained(&key, txn->state.epoch, generation), size);
         return true;
     }
-    bool ended = size > 0 ? delete_extents(r, generation, size)
-                          : delete_range(r, data_row_elements(&key, txn->state.epoch, generation),
-                                         slice_of(NULL, 0));
+    struct slice elements = data_row_elements(&key, txn->state.epoch, generation);
 
+    data_row_elements(&end, txn->state.epoch, generation);
+    while (++end.bytes[end.len - 1] == 0)
+        end.len--;
+    if (size >= SPAN_STRING && delete_span(r, elements, &end, true, &ended))
+        txn->reclaimed_bytes += ended ? size : 0;
+    else
+        ended = size > 0 ? delete_extents(r, generation, size) : delete_range(r, elements, &end);
     return ended && !has_done_enough(r);
 }
 
@@ -244,7 +287,7 @@ static bool delete_generations(struct reclaim *r)
 
 bool data_reclaim_step(struct data_txn *txn, uint32_t most)
 {
-    struct reclaim r = {txn, most < LIMIT_DATA_STEP ? most : LIMIT_DATA_STEP, 0};
+    struct reclaim r = {txn, most < LIMIT_DATA_STEP ? most : LIMIT_DATA_STEP, 0, false};
     struct data_row_key space, end, garbage;
     struct data_row_loop loop = {
         .from = &garbage,
@@ -253,11 +296,16 @@ bool data_reclaim_step(struct data_txn *txn, uint32_t most)
         .dry_run = probe_generation};
 
     data_row_loop_begin(txn, &loop);
-    bool done = (txn->state.epoch == 0 ||
-                 delete_range(&r, data_row_space(&space, DATA_SPACE_EPOCH),
-                              data_row_table(&end, txn->state.epoch, DATA_TABLE_HEAD))) &&
-                delete_generations(&r);
+    data_row_table(&end, txn->state.epoch, DATA_TABLE_HEAD);
+    bool done =
+        txn->state.epoch == 0 || delete_range(&r, data_row_space(&space, DATA_SPACE_EPOCH), &end);
 
+    /* The values of this epoch need not wait for the old ones. */
+    txn->awaits_span = r.waits;
+    done |= r.waits;
+    r.waits = false;
+    done = done && (delete_generations(&r) || r.waits);
+    txn->awaits_span |= r.waits;
     data_lookahead_end(txn, &loop.lookahead);
     txn->reclaimed_bytes += r.bytes;
     return !done && txn->error == 0;

@@ -384,23 +384,58 @@ void data_txn_delete(struct data_txn *txn, struct slice key)
     change_row(txn, DATA_EFFECT_DELETE, key, NULL, 0);
 }
 
+static int put_expanded(void *txn, const struct data_effect *put)
+{
+    data_txn_put(txn, put->row.key, &put->row.value, 1);
+    return ((struct data_txn *)txn)->error;
+}
+
 void data_txn_put_batch(struct data_txn *txn, struct slice batch)
 {
+    const struct data_keyspace *keyspace = txn->keyspace;
+    struct data_effect effect = {.kind = DATA_EFFECT_BATCH};
+    struct buf encoded = {0};
     struct row_batch rows;
-    struct stored_value stored;
-    struct slice key, value;
-    struct buf plain = {0};
-    int rc = row_batch_open(&rows, batch);
 
-    if (rc == 0 && rows.rows > 0 &&
-        (rows.first.data[0] <= DATA_SPACE_STATE || rows.last.data[0] >= DATA_ROW_HOST))
-        rc = -ERR_FORMAT;
-    while (rc == 0 && txn->error == 0 && row_batch_next(&rows, &key, &stored) &&
-           (rc = stored_value_expand(&stored, &plain, &value)) == 0)
-        data_txn_put(txn, key, &value, 1);
-    buf_free(&plain);
+    if (batch.len > LIMIT_DATA_ROW + ROW_BATCH_BYTES / 2 || row_batch_open(&rows, batch) != 0 ||
+        (rows.rows > 0 &&
+         (rows.first.data[0] <= DATA_SPACE_STATE || rows.last.data[0] >= DATA_ROW_HOST)))
+        data_txn_fail(txn, -ERR_FORMAT);
+    else if (rows.rows > 0)
+        effect.row = (struct data_row){rows.first, batch};
+    if (txn->error != 0 || effect.row.key.len == 0)
+        return;
+    int rc = keyspace->put_batch != NULL ? keyspace->put_batch(keyspace->context, &effect)
+                                         : DATA_DECLINED;
+
+    if (rc == 0) {
+        txn->accesses++;
+        txn->row_memory += 2 * batch.len;
+        rc = data_effects_append(txn->effects, &effect);
+    } else if (rc == DATA_DECLINED && (rc = data_effects_append(&encoded, &effect)) == 0) {
+        rc = data_effects_expand(buf_slice(&encoded), put_expanded, txn);
+    }
+    buf_free(&encoded);
     if (rc != 0)
-        data_txn_fail(txn, rc == -ERR_NOMEM ? rc : -ERR_FORMAT);
+        data_txn_fail(txn, rc);
+}
+
+int data_txn_delete_span(struct data_txn *txn, struct slice from, struct data_row_key *end,
+                         bool is_large)
+{
+    const struct data_keyspace *keyspace = txn->keyspace;
+
+    ASSERT(slice_compare(from, data_row_slice(end)) < 0);
+    if (txn->error != 0 || keyspace->delete_span == NULL)
+        return DATA_DECLINED;
+    int rc = keyspace->delete_span(keyspace->context, from, end, is_large);
+
+    if (rc == 0)
+        rc = data_effects_append(txn->effects, &(struct data_effect){DATA_EFFECT_DELETE_SPAN,
+                                                                     {from, data_row_slice(end)}});
+    if (rc < 0)
+        data_txn_fail(txn, rc);
+    return rc < 0 ? DATA_DECLINED : rc;
 }
 
 uint64_t data_txn_revision(struct data_txn *txn)

@@ -110,6 +110,11 @@ void data_txn_delete(struct data_txn *txn, struct slice key);
  *   - The caller needs no protocol gate. Until all members speak PROTOCOL_ROW_BATCHES, the rows are logged as single puts. */
 void data_txn_put_batch(struct data_txn *txn, struct slice batch);
 
+/* Delete the rows from a key up to *end as one effect. The host may lower *end, or return DATA_DECLINED or DATA_SPAN_BUSY, with
+ * nothing done. `is_large`: the span is worth that, whatever the host estimates. A failure counts as DATA_DECLINED. */
+int data_txn_delete_span(struct data_txn *txn, struct slice from, struct data_row_key *end,
+                         bool is_large);
+
 /* Call this after a change of txn->state alone. data_end() saves the state only after other changes. */
 void data_txn_save_state(struct data_txn *txn);
 

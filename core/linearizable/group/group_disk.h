@@ -87,6 +87,12 @@ struct group_disk {
     /* Have the CPU fetch up to LIMIT_PREFETCH rows together, because they will be read soon. May be NULL. */
     void (*prefetch)(void *context, const struct slice *keys, uint32_t count);
 
+    /* A leader wants to delete the rows from a key up to *end. Lower *end, so that one flush can delete the span in a moment.
+     *   DATA_DECLINED   single deletes cost less, unless the caller knows that the span `is_large`; or the disk has too many spans
+     *   DATA_SPAN_BUSY  the last span from that key is not flushed yet
+     * Errors are those of a read. May be NULL. */
+    int (*limit_span)(void *context, struct slice from, struct data_row_key *end, bool is_large);
+
     /* The replica has found rows that contradict each other. Treat it like a wrong checksum. */
     void (*mark_damaged)(void *context);
 

@@ -47,6 +47,9 @@
 
 #define NOT_LOGGED UINT64_MAX
 
+/* No row has this key. A delete of it stands for each bulk change in the list of changes. */
+#define BULK_KEY slice_of("\0", 1)
+
 struct group_row {
     struct group_change *change; /* the newest */
     struct group_row *next_in_bucket;
@@ -63,6 +66,8 @@ struct group_change {
     uint32_t transaction;
     uint32_t hash; /* of the row, so that the row and its bucket can be fetched together */
     bool deleted;
+    bool
+        is_bulk; /* it only keeps the place of an item of overlay.bulks, whose address is its value */
     uint8_t value[];
 };
 
@@ -380,6 +385,22 @@ static int add_change(struct group_rows *rows, struct slice key, struct slice va
     return 0;
 }
 
+static struct group_bulk *bulk_of(const struct group_change *change)
+{
+    struct group_bulk *bulk;
+
+    memcpy((void *)&bulk, change->value, sizeof(void *));
+    return bulk;
+}
+
+static void drop_bulk(struct group_rows *rows, struct group_bulk *bulk)
+{
+    rows->bytes -= bulk->bytes;
+    group_bulk_remove(&rows->overlay.bulks, bulk);
+    group_overlay_dissolve_runs(&rows->overlay);
+    free(bulk);
+}
+
 /* Drop the oldest or the newest change. Returns its cost. */
 static size_t drop_change(struct group_rows *rows, struct group_change *change)
 {
@@ -388,6 +409,8 @@ static size_t drop_change(struct group_rows *rows, struct group_change *change)
 
     ASSERT(newest || change->older == NULL);
     ASSERT(change->successor == NULL ? change->row->change == change : change->replaced == NULL);
+    if (change->is_bulk)
+        drop_bulk(rows, bulk_of(change));
     if (rows->unsorted_count > 0 && (newest || change == rows->unsorted)) {
         rows->unsorted_count--;
         if (change == rows->unsorted)
@@ -434,6 +457,62 @@ int group_rows_delete(struct group_rows *rows, struct slice key)
     return add_change(rows, key, slice_of(NULL, 0), true);
 }
 
+/* Would a change that lies above the item hide what the item does to its row? */
+static bool is_in_the_way(struct group_rows *rows, const struct group_bulk *bulk)
+{
+    const struct data_row *span = &bulk->effect.row;
+
+    if (group_bulk_is_span(bulk)) {
+        sort_all_but(rows, 0);
+        const struct group_overlay_row *row = group_overlay_first_from(&rows->overlay, span->key);
+
+        return row != NULL && slice_compare(group_overlay_key(row), span->value) < 0;
+    }
+    for (struct group_bulk_row row = {bulk, 0}; rows->row_count > 0 && row.place < bulk->rows.rows;
+         row.place++)
+        if (find(rows, group_bulk_key(row), hash_of(rows, group_bulk_key(row))) != NULL)
+            return true;
+    return false;
+}
+
+int group_rows_add_bulk(struct group_rows *rows, const struct data_effect *effect)
+{
+    struct group_bulk *bulk;
+    int rc = group_bulk_new(effect, &bulk);
+
+    if (rc != 0)
+        return rc;
+    rc = is_in_the_way(rows, bulk)
+             ? DATA_DECLINED
+             : add_change(rows, BULK_KEY, slice_of((const void *)&bulk, sizeof(void *)), true);
+    if (rc != 0) {
+        free(bulk);
+        return rc;
+    }
+    rows->newest->is_bulk = true;
+    rows->bytes += bulk->bytes;
+    bulk->index = NOT_LOGGED;
+    group_bulk_add(&rows->overlay.bulks, bulk);
+    group_overlay_dissolve_runs(&rows->overlay);
+    group_cache_clear(&rows->cache);
+    return 0;
+}
+
+/* For a row without a change of its own. */
+static int get_below(struct group_rows *rows, struct slice key, uint32_t hash, uint64_t *seen_index,
+                     struct slice *value)
+{
+    struct group_bulks *bulks = &rows->overlay.bulks;
+    struct group_bulk_row row =
+        bulks->count > 0 ? group_bulk_find(bulks, key) : (struct group_bulk_row){0};
+
+    if (row.batch == NULL)
+        return group_cache_get(&rows->cache, key, hash, value) ? 0 : GROUP_ROWS_NOT_CACHED;
+    if (row.batch->index > *seen_index)
+        *seen_index = row.batch->index;
+    return group_bulk_value(bulks, row, value);
+}
+
 int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t *hash,
                              struct slice *value)
 {
@@ -449,7 +528,7 @@ int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t
         *value = slice_of(row->change->value, row->change->len);
         return row->change->deleted ? -ERR_NOTFOUND : 0;
     }
-    return group_cache_get(&rows->cache, key, *hash, value) ? 0 : GROUP_ROWS_NOT_CACHED;
+    return get_below(rows, key, *hash, &rows->seen_index, value);
 }
 
 int group_rows_get_original(struct group_rows *rows, struct slice key, struct slice *value)
@@ -467,9 +546,10 @@ int group_rows_get_original(struct group_rows *rows, struct slice key, struct sl
         if (++passed == PASSED_CHANGES)
             break;
     }
-    if (row == NULL && group_cache_get(&rows->cache, key, hash, value))
-        return 0;
-    return rows->disk->get(rows->disk->log.context, key, value);
+    int rc =
+        row == NULL ? get_below(rows, key, hash, &(uint64_t){0}, value) : GROUP_ROWS_NOT_CACHED;
+
+    return rc != GROUP_ROWS_NOT_CACHED ? rc : rows->disk->get(rows->disk->log.context, key, value);
 }
 
 void group_rows_prefetch(const struct group_rows *rows, const struct slice *keys, uint32_t count)
@@ -544,13 +624,17 @@ static const struct group_row *cursor_row(const struct group_rows *rows)
 
 uint64_t group_rows_cursor_index(const struct group_rows *rows)
 {
-    return rows->cursor.row != NULL ? cursor_row(rows)->change->index : 0;
+    if (rows->cursor.row != NULL)
+        return cursor_row(rows)->change->index;
+    return rows->cursor.in_batch ? rows->cursor.batch_row.batch->index : 0;
 }
 
 /* Complete a move of the cursor that has returned `rc`. */
-static int read_value(const struct group_rows *rows, int rc, struct slice *value)
+static int read_value(struct group_rows *rows, int rc, struct slice *value)
 {
-    if (rc == 0 && rows->cursor.row == NULL) {
+    if (rc == 0 && rows->cursor.row == NULL && rows->cursor.in_batch) {
+        rc = group_bulk_value(&rows->overlay.bulks, rows->cursor.batch_row, value);
+    } else if (rc == 0 && rows->cursor.row == NULL) {
         *value = rows->below.value;
     } else if (rc == 0) {
         const struct group_row *row = cursor_row(rows);
@@ -656,7 +740,12 @@ int group_rows_log(struct group_rows *rows, const struct group_change **logged, 
         change->index = index;
         *logged = change;
         cost += CHANGE_COST;
-        if (change->successor != NULL)
+        if (change->is_bulk) {
+            bulk_of(change)->index = index;
+            cost += bulk_of(change)->bytes;
+            rc = data_effects_append(effects, &bulk_of(change)->effect);
+        }
+        if (change->successor != NULL || change->is_bulk)
             continue;
         cost += SEARCH_COST + key.len + value.len;
         rc = data_effects_add(effects, change->deleted ? DATA_EFFECT_DELETE : DATA_EFFECT_PUT, key,

@@ -63,7 +63,10 @@ int group_rows_delete(struct group_rows *rows, struct slice key);
 int group_rows_seek_bounded(struct group_rows *rows, struct slice key, struct data_row *row);
 int group_rows_next_bounded(struct group_rows *rows, struct data_row *row);
 
-/* The same, but they never return DATA_DELETED. For the host's own rows, which are few and follow all others. */
+/* Make a bulk effect. DATA_DECLINED if one of its rows has a change of its own, or -ERR_FORMAT, -ERR_NOMEM. */
+int group_rows_add_bulk(struct group_rows *rows, const struct data_effect *effect);
+
+/* Moves that never return DATA_DELETED. For the host's own rows, which are few and follow all others. */
 int group_rows_seek(struct group_rows *rows, struct slice key, struct data_row *row);
 int group_rows_next(struct group_rows *rows, struct data_row *row);
 

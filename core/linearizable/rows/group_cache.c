@@ -92,6 +92,12 @@ void group_cache_drop(struct group_cache *cache, uint32_t hash)
             cache->table->tags[hash % SETS][way] = 0;
 }
 
+void group_cache_clear(struct group_cache *cache)
+{
+    if (cache->table != NULL)
+        memset(cache->table->tags, 0, sizeof cache->table->tags);
+}
+
 void group_cache_free(struct group_cache *cache)
 {
     free(cache->table);

@@ -26,7 +26,8 @@ void group_cache_prefetch(const struct group_cache *cache, uint32_t hash);
 
 void group_cache_drop(struct group_cache *cache, uint32_t hash);
 
-/* The cache is empty afterwards. */
+/* The cache is empty after both. */
+void group_cache_clear(struct group_cache *cache);
 void group_cache_free(struct group_cache *cache);
 
 #endif

@@ -11,6 +11,10 @@
 /* Passing this many rows costs less than a search. */
 #define NEAR_ROWS 4
 
+/* One row in 256 reaches this level. */
+#define SAMPLE_LEVEL 4
+#define MANY_SAMPLES 32
+
 /* The skip list. */
 
 static inline bool is_before(const struct group_overlay_row *row, struct slice key)
@@ -236,8 +240,27 @@ void group_overlay_remove(struct group_overlay *o, struct group_overlay_row *row
 {
     if (row->listed)
         group_overlay_unlist(o, row);
+    group_overlay_dissolve_runs(o);
+}
+
+void group_overlay_dissolve_runs(struct group_overlay *o)
+{
     o->epoch++;
     o->joins = o->passed = 0;
+}
+
+bool group_overlay_has_many(struct group_overlay *o, struct slice from, struct slice end)
+{
+    struct group_overlay_row **links[GROUP_OVERLAY_LEVELS];
+    unsigned count = 0;
+
+    if (o->levels <= SAMPLE_LEVEL)
+        return false;
+    search(o, from, links);
+    for (const struct group_overlay_row *row = *links[SAMPLE_LEVEL];
+         count < MANY_SAMPLES && row != NULL && is_before(row, end); row = row->next[SAMPLE_LEVEL])
+        count++;
+    return count == MANY_SAMPLES;
 }
 
 /* Runs. A link from one row to another says that the overlay hides all rows of the lower layer from the first key to
@@ -275,7 +298,57 @@ static void join_runs(struct group_overlay *o, struct group_overlay_row *end,
     o->joins++;
 }
 
+/* The rows below the overlay: those of the lower layer, with the bulk changes. */
+
+/* Complete a move of the lower layer that has returned `rc`. */
+static int merge_bulks(struct group_overlay_cursor *c, int rc)
+{
+    const struct group_bulks *bulks = &c->overlay->bulks;
+    const struct group_bulk *span;
+
+    while (rc >= 0 && bulks->spans > 0 &&
+           (span = group_bulk_span_at(bulks->oldest, c->below)) != NULL)
+        rc = c->owner->seek(c->context, span->effect.row.value, &c->below);
+    int order = c->batch_row.batch == NULL || (rc < 0 && rc != -ERR_NOTFOUND) ? -1
+                : rc < 0                                                      ? 1
+                         : slice_compare_short(c->below, group_bulk_key(c->batch_row));
+
+    c->below_rc = rc;
+    c->below_taken = order <= 0;
+    c->in_batch = order >= 0;
+    c->lower = c->in_batch ? group_bulk_key(c->batch_row) : c->below;
+    return c->in_batch ? 0 : rc;
+}
+
+static int seek_lower(struct group_overlay_cursor *c, struct slice key)
+{
+    c->in_batch = false;
+    if (c->overlay->bulks.count == 0)
+        return c->owner->seek(c->context, key, &c->lower);
+    c->batch_row = group_bulk_seek(&c->overlay->bulks, key, false);
+    return merge_bulks(c, c->owner->seek(c->context, key, &c->below));
+}
+
+static int next_lower(struct group_overlay_cursor *c)
+{
+    if (c->overlay->bulks.count == 0)
+        return c->owner->next(c->context, &c->lower);
+    if (c->in_batch)
+        c->batch_row = group_bulk_seek(&c->overlay->bulks, c->lower, true);
+    return merge_bulks(c, c->below_taken ? c->owner->next(c->context, &c->below) : c->below_rc);
+}
+
 /* The cursor. */
+
+static void set_upper(struct group_overlay_cursor *c, const struct group_overlay_row *row)
+{
+    const struct group_bulk *span;
+
+    while (row != NULL && c->overlay->bulks.spans > 0 &&
+           (span = group_bulk_hider_at(&c->overlay->bulks, group_overlay_key(row))) != NULL)
+        row = group_overlay_first_from(c->overlay, span->effect.row.value);
+    c->upper = row;
+}
 
 static int note_lower(struct group_overlay_cursor *c, int rc)
 {
@@ -303,7 +376,7 @@ static int seek_past(struct group_overlay_cursor *c, const struct group_overlay_
         bytes[key.len] = 0;
         key = slice_of(bytes, key.len + 1);
     }
-    return c->owner->seek(c->context, key, &c->lower);
+    return seek_lower(c, key);
 }
 
 /* Move the lower cursor past deleted rows, and choose between the candidates. */
@@ -327,8 +400,7 @@ static int settle(struct group_overlay_cursor *c, struct slice *found)
             c->lower_deleted = true;
             break;
         }
-        rc = note_lower(c, end == tombstone ? c->owner->next(c->context, &c->lower)
-                                            : seek_past(c, end));
+        rc = note_lower(c, end == tombstone ? next_lower(c) : seek_past(c, end));
     }
     if (first != NULL)
         end_of_run(c->overlay, first);
@@ -342,10 +414,8 @@ static int settle(struct group_overlay_cursor *c, struct slice *found)
 
 int group_overlay_seek(struct group_overlay_cursor *c, struct slice key, struct slice *found)
 {
-    struct group_overlay_row **links[GROUP_OVERLAY_LEVELS];
-
-    c->upper = search(c->overlay, key, links);
-    int rc = note_lower(c, c->owner->seek(c->context, key, &c->lower));
+    set_upper(c, group_overlay_first_from(c->overlay, key));
+    int rc = note_lower(c, seek_lower(c, key));
 
     return rc != 0 ? rc : settle(c, found);
 }
@@ -354,8 +424,8 @@ int group_overlay_next(struct group_overlay_cursor *c, struct slice *found)
 {
     ASSERT(c->row != NULL || c->lower_taken);
     if (c->row != NULL)
-        c->upper = c->row->next[0];
-    int rc = c->lower_taken ? note_lower(c, c->owner->next(c->context, &c->lower)) : 0;
+        set_upper(c, c->row->next[0]);
+    int rc = c->lower_taken ? note_lower(c, next_lower(c)) : 0;
 
     return rc != 0 ? rc : settle(c, found);
 }

@@ -10,11 +10,14 @@
  * The cursors of an overlay stop at every DATA_DELETED_ROWS-th tombstone that they pass, and wherever the lower layer
  * stops. The count spans moves, so one move is bounded however the tombstones are spread over the layers.
  *
- * The lower layer may change only at keys that the overlay has. */
+ * Row batches and deleted spans lie between the overlay's rows and the lower layer (group_bulk.h). The owner adds one only if no
+ * row of the overlay is in its way, or if it is a span that `hides_overlay`.
+ *
+ * The lower layer may change only at keys that the overlay or those have. */
 #ifndef CLOCKWISE_CORE_ROWS_GROUP_OVERLAY_H
 #define CLOCKWISE_CORE_ROWS_GROUP_OVERLAY_H
 
-#include "base/slice.h"
+#include "core/linearizable/rows/group_bulk.h"
 
 #define GROUP_OVERLAY_LEVELS 12
 
@@ -36,6 +39,7 @@ struct group_overlay {
     uint32_t epoch;  /* runs of earlier epochs are void */
     size_t joins;    /* of runs in this epoch */
     uint32_t passed; /* tombstones, in this epoch and since a cursor has stopped at one */
+    struct group_bulks bulks;
 };
 
 static inline struct slice group_overlay_key(const struct group_overlay_row *row)
@@ -91,6 +95,12 @@ void group_overlay_drain(struct group_overlay *o, struct group_overlay_queue *q)
 /* Call this before a row leaves the hash index. It dissolves all runs. */
 void group_overlay_remove(struct group_overlay *o, struct group_overlay_row *row);
 
+/* Call this when `bulks` has changed the rows below the overlay. */
+void group_overlay_dissolve_runs(struct group_overlay *o);
+
+/* Does the skip list have some thousand rows from a key up to `end`? An estimate. */
+bool group_overlay_has_many(struct group_overlay *o, struct slice from, struct slice end);
+
 struct group_overlay_owner {
     /* The overlay's row or tombstone with this key, or NULL. */
     struct group_overlay_row *(*find)(void *context, struct slice key);
@@ -106,8 +116,15 @@ struct group_overlay_cursor {
     const struct group_overlay_owner *owner;
     void *context;
 
-    /* The current row, or NULL if it is the current row of the lower layer. */
+    /* The current row, or NULL if it is a row of a batch, or else the current row of the lower layer. */
     const struct group_overlay_row *row;
+    bool in_batch;
+    struct group_bulk_row batch_row;
+
+    /* The lower layer's candidate, before `batch_row` and the spans are merged with it. */
+    struct slice below;
+    int below_rc;
+    bool below_taken;
 
     const struct group_overlay_row *upper; /* the candidates of both layers */
     struct slice lower;

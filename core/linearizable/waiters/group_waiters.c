@@ -280,7 +280,10 @@ struct slice group_waiters_note_some(struct group_waiters *all, struct slice eff
     struct hash128 id;
     uint64_t epoch;
 
-    while (all->links > 0 && effects.len > rest && data_effects_next(&effects, &effect) == 0) {
+    while (all->links > 0 && effects.len > rest &&
+           data_effects_next_logged(&effects, &effect) == 0) {
+        if (data_effect_is_bulk(&effect))
+            continue;
         if (data_wait_row_is_key(&effect.row, &id)) {
             note_id(all, id, serving);
         } else if (data_wait_row_is_awaited(&effect)) {

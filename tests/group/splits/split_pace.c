@@ -35,6 +35,7 @@ static bool delays_trim(const struct data_txn *txn)
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
 typeof(group_copy_page) __real_group_copy_page, __wrap_group_copy_page;
 typeof(data_split_trim_step) __real_data_split_trim_step, __wrap_data_split_trim_step;
+typeof(data_reclaim_step) __real_data_reclaim_step, __wrap_data_reclaim_step;
 typeof(shard_source_sweep) __real_shard_source_sweep, __wrap_shard_source_sweep;
 
 void __wrap_group_copy_page(struct group_copy *copy, struct data_txn *txn, size_t bytes,
@@ -50,6 +51,14 @@ void __wrap_group_copy_page(struct group_copy *copy, struct data_txn *txn, size_
 bool __wrap_data_split_trim_step(struct data_txn *txn, uint32_t most)
 {
     return !delays_trim(txn) && __real_data_split_trim_step(txn, pace.page_bytes == 1 ? 1 : most);
+}
+
+/* Only a step that cannot list all rows of a value or of the old epochs deletes them as a span, and a simulation has few rows. */
+bool __wrap_data_reclaim_step(struct data_txn *txn, uint32_t most)
+{
+    if (txn->state.revision % 4 != 0)
+        __real_data_reclaim_step(txn, 2);
+    return __real_data_reclaim_step(txn, most);
 }
 
 bool __wrap_shard_source_sweep(struct group_batch *b, struct data_txn *txn)

@@ -109,8 +109,35 @@ static void expect_rows_from(struct group_rows *rows, const struct model *model,
     assert_int_equal(rc, -ERR_NOTFOUND);
 }
 
+static unsigned bulks_taken;
+
+static void change_in_bulk(struct group_rows *rows, struct model *model, struct rand *r)
+{
+    uint8_t first = (uint8_t)rand_below(r, KEYS - 6), end = (uint8_t)(first + 1 + rand_below(r, 5));
+    uint8_t value = rand_below(r, 2) == 0 ? 0 : (uint8_t)(1 + rand_below(r, 255));
+    const struct stored_value stored = stored_value_plain(slice_of(&value, 1));
+    struct row_batch_writer writer;
+    struct buf batch = {0};
+
+    row_batch_begin(&writer, &batch);
+    for (uint8_t key = first; key < end; key++)
+        row_batch_add(&writer, key_of(key), &stored);
+    assert_int_equal(row_batch_end(&writer), 0);
+    int rc = group_rows_add_bulk(
+        rows, &(struct data_effect){value != 0 ? DATA_EFFECT_BATCH : DATA_EFFECT_DELETE_SPAN,
+                                    {key_of(first), value != 0 ? buf_slice(&batch) : key_of(end)}});
+
+    assert_in_range(rc, 0, DATA_DECLINED);
+    if (rc == 0)
+        memset(model->value + first, value, (size_t)(end - first));
+    bulks_taken += rc == 0;
+    buf_free(&batch);
+}
+
 static void change_rows(struct group_rows *rows, struct model *model, struct rand *r)
 {
+    for (uint64_t n = rand_below(r, 4); n > 0; n--)
+        change_in_bulk(rows, model, r);
     for (uint64_t n = rand_below(r, 12); n > 0; n--) {
         uint8_t key = (uint8_t)rand_below(r, KEYS);
         uint8_t value = rand_below(r, 3) != 0 ? 0 : (uint8_t)(1 + rand_below(r, 255));
@@ -125,18 +152,30 @@ static void change_rows(struct group_rows *rows, struct model *model, struct ran
     }
 }
 
+static int apply_effect(void *arg, const struct data_effect *effect)
+{
+    uint8_t key = place_of(effect->row.key);
+
+    (void)arg;
+    if (effect->kind == DATA_EFFECT_DELETE_SPAN)
+        memset(applied.value + key, 0, (size_t)(place_of(effect->row.value) - key));
+    else
+        applied.value[key] = effect->kind == DATA_EFFECT_PUT ? effect->row.value.data[0] : 0;
+    return 0;
+}
+
 static void apply(struct buf *effects)
 {
-    struct slice rest = slice_of(effects->data, buf_len(effects));
+    struct slice rest = buf_slice(effects);
     struct data_effect effect;
     bool seen[KEYS] = {false};
 
-    while (data_effects_next(&rest, &effect) == 0) {
-        uint8_t key = place_of(effect.row.key);
-
-        assert_false(seen[key]);
-        seen[key] = true;
-        applied.value[key] = effect.kind == DATA_EFFECT_PUT ? effect.row.value.data[0] : 0;
+    assert_int_equal(data_effects_expand(rest, apply_effect, NULL), 0);
+    while (data_effects_next_logged(&rest, &effect) == 0) {
+        if (data_effect_is_bulk(&effect))
+            continue;
+        assert_false(seen[place_of(effect.row.key)]);
+        seen[place_of(effect.row.key)] = true;
     }
     buf_free(effects);
 }
@@ -189,6 +228,7 @@ static void changes_are_seen_undone_logged_and_retired_as_in_a_model(void **stat
     (void)state;
     compare_with_model(0);
     compare_with_model(100);
+    assert_true(bulks_taken > 1000);
 }
 
 static void the_seeks_of_background_steps_sort_no_rows_of_clients(void **state)

@@ -45,7 +45,7 @@ static int count_apply(void *context, const struct raft_entry *entry)
     struct slice rest = group_fragment_effects(entry);
     struct data_effect effect;
 
-    while (entry->kind == RAFT_ENTRY_DATA && data_effects_next(&rest, &effect) == 0)
+    while (entry->kind == RAFT_ENTRY_DATA && data_effects_next_logged(&rest, &effect) == 0)
         host.applied_rows++;
     return disk_apply(context, entry);
 }

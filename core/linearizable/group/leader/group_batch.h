@@ -244,6 +244,8 @@ void group_sweep_charge(struct group_batch *b);
 /* The read-ahead of eviction changes no row, so it need not wait for the commit of the last sweep. */
 uint64_t group_sweep_read_ahead_due_ms(const struct group_lead *l);
 void group_sweep_read_ahead(struct group_batch *b);
+/* Have the clients written so much that the sweeps must not pause? */
+bool group_sweep_is_urgent(const struct group_batch *b);
 /* Must requests wait, because the sweeps have fallen too far behind them? */
 bool group_sweep_is_behind(const struct group_replica *r);
 

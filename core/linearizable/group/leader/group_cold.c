@@ -180,6 +180,16 @@ int group_cold_next(struct group_batch *b, struct data_row *row)
     return move_cursor(b, NULL, row);
 }
 
+int group_cold_limit_span(struct group_batch *b, struct slice from, struct data_row_key *end,
+                          bool is_large)
+{
+    const struct group_disk *disk = b->replica->disk;
+
+    if (disk->limit_span == NULL || !begin_read(b, true))
+        return DATA_DECLINED;
+    return end_read(b, disk->limit_span(disk->log.context, from, end, is_large), slice_of(NULL, 0));
+}
+
 bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *value)
 {
     ASSERT(b->cold.misses == 0);

@@ -81,6 +81,8 @@ int group_cold_get(struct group_batch *b, struct slice key, struct slice *value)
 int group_cold_get_original(void *batch, struct slice key, struct slice *value);
 int group_cold_seek(struct group_batch *b, struct slice key, struct data_row *row);
 int group_cold_next(struct group_batch *b, struct data_row *row);
+int group_cold_limit_span(struct group_batch *b, struct slice from, struct data_row_key *end,
+                          bool is_large);
 
 /* Its random bits. A request that has missed gets the same ones again, so that it chooses the rows that were fetched. */
 uint64_t group_cold_random_bits(void *batch);

@@ -151,7 +151,7 @@ static uint64_t full_batch(const struct group_set *s)
     return s->options.batch_bytes + DATA_ACCESS_WORK;
 }
 
-static bool is_urgent(const struct group_batch *b)
+bool group_sweep_is_urgent(const struct group_batch *b)
 {
     return b->lead->debt.work >= DEBT_URGENT * full_batch(b->set);
 }
@@ -177,7 +177,7 @@ void group_sweep_charge(struct group_batch *b)
         return;
     l->debt.work += b->written;
     l->debt.largest = group_max(l->debt.largest, b->written);
-    if (!is_urgent(b))
+    if (!group_sweep_is_urgent(b))
         return;
     l->sweep_due_ms = 0;
     if (l->data.space == SPACE_AMPLE && is_garbage_cold(l))
@@ -271,8 +271,10 @@ static uint64_t delete_garbage(struct round *round, struct data_txn *txn, uint32
         left |= data_reclaim_step(txn, most) || data_script_reclaim(txn, most);
         left |= data_stream_reclaim_step(txn, most);
     }
-    round->has_garbage |= left;
-    return left || (!round->has_garbage && data_stream_search_step(txn, most)) ? 0 : GROUP_NEVER;
+    round->has_garbage |= left || txn->awaits_span;
+    if (left || (!round->has_garbage && data_stream_search_step(txn, most)))
+        return 0;
+    return txn->awaits_span ? GROUP_SWEEP_SOON_MS : GROUP_NEVER;
 }
 
 /* The barrier makes the sweep for a later deadline due. */
@@ -331,7 +333,7 @@ uint64_t group_sweep(struct group_batch *b)
 {
     struct group_lead *l = b->lead;
     const struct data_settings *settings = b->set->options.settings;
-    unsigned rounds = is_urgent(b) ? URGENT_STEPS : SWEEP_STEPS;
+    unsigned rounds = group_sweep_is_urgent(b) ? URGENT_STEPS : SWEEP_STEPS;
 
     ASSERT(b->replica->applied >= l->sweep_index);
     for (unsigned i = 0; i < rounds && b->logged < b->set->options.batch_bytes; i++) {

@@ -3,9 +3,13 @@
 
 #include "core/linearizable/data/data_event.h"
 #include "core/linearizable/data/data_txn.h"
+#include "core/protocol.h"
 
 /* A batch drops its messages for subscribers beyond this many bytes. */
 #define MESSAGE_BYTES LIMIT_DATA_EFFECTS
+
+/* Each read of the leader passes the spans that are not applied yet. */
+#define SPANS_MOST 8
 
 static struct group_batch *accessed(struct group_batch *b)
 {
@@ -51,6 +55,42 @@ static int delete_row(void *batch, struct slice key)
     notify_row_changed(batch, key, 0);
     group_depend_on_delete(batch, key);
     return group_rows_delete(accessed(batch)->rows, key);
+}
+
+/* A copy must learn of each row that changes. */
+static int put_batch(void *batch, const struct data_effect *effect)
+{
+    struct group_batch *b = batch;
+
+    if (ring_protocol(b->set->view) < PROTOCOL_ROW_BATCHES || b->lead->row_observers > 0)
+        return DATA_DECLINED;
+    b->written += effect->row.value.len;
+    return group_rows_add_bulk(accessed(b)->rows, effect);
+}
+
+/* A copy has no rows of old epochs. But it may have the elements of a value, and must then learn of their deletion. */
+static int delete_span(void *batch, struct slice from, struct data_row_key *end, bool is_large)
+{
+    struct group_batch *b = batch;
+    const struct group_bulks *bulks = &b->rows->overlay.bulks;
+
+    if (ring_protocol(b->set->view) < PROTOCOL_SPAN_DELETES || bulks->spans >= SPANS_MOST ||
+        (b->lead->row_observers > 0 && from.len > DATA_TABLE_PREFIX &&
+         !GROUP_BUG(ARCHIVE_SPAN_ESCAPES_COPY)))
+        return DATA_DECLINED;
+    int rc = group_bulk_span_at(bulks->oldest, from) != NULL
+                 ? DATA_SPAN_BUSY
+                 : group_cold_limit_span(b, from, end, is_large);
+
+    /* The clients must not wait for a flush, so single deletes pay their debt meanwhile. */
+    if (rc == DATA_SPAN_BUSY && group_sweep_is_urgent(b))
+        return DATA_DECLINED;
+    if (rc != 0)
+        return rc;
+    group_depend_on_delete(b, from);
+    return group_rows_add_bulk(
+        accessed(b)->rows,
+        &(struct data_effect){DATA_EFFECT_DELETE_SPAN, {from, data_row_slice(end)}});
 }
 
 /* One seek after a large delete could stall the worker for seconds. So it stops now and then, and a background step gives up
@@ -162,6 +202,8 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
                                       b->lead->first_tracking != NULL ? group_track_access : NULL,
                                   .will_undo = will_undo,
                                   .get_original = group_cold_get_original,
+                                  .put_batch = put_batch,
+                                  .delete_span = delete_span,
                                   .shared = &b->shared};
 }
 
