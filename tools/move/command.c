@@ -252,8 +252,6 @@ static const char *configure(struct job *job, const struct subcommand_call *call
     struct url *url = &job->url;
     uint64_t database = url->database;
 
-    if (given.spool != NULL && !given.follow && job->path == NULL)
-        return "--spool needs --follow or a file";
     if ((given.acknowledge || given.resync) && !given.follow)
         return "--acknowledge and --resync need --follow";
     if (given.allow_writes && (given.follow || job->output.path != NULL))
@@ -380,8 +378,8 @@ const struct subcommand subcommand_import = {
         "      --resync           for --follow: if the source has lost writes, replace the "
         "target's\n"
         "                         keys with a new snapshot (default: keep them, and stop)\n"
-        "      --spool DIR        buffer the data of --follow, a pipe, a gzipped file or an\n"
-        "                         append-only file here (default: TMPDIR or /var/tmp)\n"
+        "      --spool DIR        sort the keys here, and buffer --follow, a pipe, a gzipped file\n"
+        "                         or an append-only file (default: TMPDIR or /var/tmp)\n"
         "      --end              open database M, or all, after an import that has stopped\n"
         "      --base-only        accept that FILE is only the base of an append-only file\n"
         "      --file-db N        the file's database (default: 0)\n"

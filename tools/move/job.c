@@ -12,6 +12,7 @@
 #include "tools/move/export/mirror.h"
 #include "tools/move/export/snapshot.h"
 #include "tools/move/import/indexes.h"
+#include "tools/move/import/sorted_import.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -263,6 +264,8 @@ static bool survey(struct job *job, uint64_t *total)
             !await_source(job))
             return false;
         listed = listed && list_databases(job);
+        job->source_bytes +=
+            job->node == &c->target && !job->verify ? probe_used_memory(&c->source) : 0;
         *total += c->all_databases || c->match != NULL ? 0 : server_count_keys(&c->source);
     }
     const struct layout_database *all = (const struct layout_database *)buf_head(&job->databases);
@@ -386,6 +389,35 @@ static void copy_parts(struct job *job, uint32_t from)
     }
 }
 
+static void copy_keys(struct job *job, uint32_t from)
+{
+    if (job->path == NULL) {
+        copy_parts(job, from);
+        return;
+    }
+    job->copy.source.database = from;
+    (job->verify ? verify_file : load_database)(&job->copy, &job->file);
+}
+
+/* Only a user with all keys can have closed the gate, so no key escapes the user's patterns. */
+static struct sorted_import *begin_sorting(struct job *job, uint32_t from)
+{
+    const struct layout_database *all = (const struct layout_database *)buf_head(&job->databases);
+    struct copy *c = &job->copy;
+    struct sorted_import_options options = {.target = &c->target,
+                                            .spool_directory = job->options.spool_directory,
+                                            .keys = c->all_databases ? 0 : c->progress.total,
+                                            .bytes = job->path != NULL ? job->file.size
+                                                                       : job->source_bytes};
+
+    for (size_t i = 0; i < buf_len(&job->databases) / sizeof *all; i++)
+        options.keys = all[i].number == from ? max_u64(options.keys, all[i].keys) : options.keys;
+    return c->target.gate != NULL && job->node == &c->target && !c->target.available &&
+                   !job->checks_presence && server_has_keys(&c->target) == ANSWER_NO
+               ? sorted_import_begin(c, &options)
+               : NULL;
+}
+
 static void copy_database(struct job *job, uint32_t from, uint32_t to)
 {
     struct copy *c = &job->copy;
@@ -402,11 +434,16 @@ static void copy_database(struct job *job, uint32_t from, uint32_t to)
 
     c->check_existing = !c->replace && server_has_keys(&c->target) != ANSWER_NO;
     c->listed_database = from;
-    if (job->path != NULL) {
-        c->source.database = from;
-        (job->verify ? verify_file : load_database)(c, &job->file);
-    } else {
-        copy_parts(job, from);
+    struct sorted_import *sorted = begin_sorting(job, from);
+    bool replace = c->replace;
+
+    copy_keys(job, from);
+    if (sorted != NULL && !sorted_import_end(sorted) &&
+        (job->path != NULL || succeeded(job, &c->source, reopen(&c->source, from)))) {
+        c->replace = true; /* the database has only keys of this import */
+        job->file.failed = false;
+        copy_keys(job, from);
+        c->replace = replace;
     }
     if (c->target.clockwise)
         evidence_after(c, &before);
@@ -638,7 +675,7 @@ static bool run_follow(struct job *job)
     if (job->follow)
         job->can_continue = follow_run(c, &job->options);
     else
-        follow_replay(c, job->path, &job->file, &job->aof);
+        follow_replay(c, &job->options, job->path, &job->file, &job->aof);
     progress_clear(&c->progress);
     if (c->stop[0] != 0 && c->progress.done + c->followed == 0)
         return false;

@@ -20,8 +20,9 @@ struct job {
     struct copy copy;
     struct server *node, *remote; /* the copy's source and target, in either order */
 
-    bool checks_presence; /* the keys have been copied, and the target may have lost some */
-    bool can_continue;    /* the target still has the position of --follow */
+    bool checks_presence;  /* the keys have been copied, and the target may have lost some */
+    uint64_t source_bytes; /* of the memory of a server; 0: unknown */
+    bool can_continue;     /* the target still has the position of --follow */
     struct exclusion exclusion;
     struct sentinel sentinel;
     struct rdb_file file;

@@ -469,7 +469,9 @@ enum call_result cmd_cw_restore(struct call *call)
         return cmd_admin_gate(call, "restore");
     if (call_is(call, 1, "scripts"))
         return scripts_restore(call);
-    if (call_is(call, 1, "database") && call_is(call, verb, "batch") &&
+    if (call_is(call, 1, "database") &&
+        (call_is(call, verb, "batch") || call_is(call, verb, "seed") ||
+         call_is(call, verb, "fill")) &&
         ring_protocol(call->engine->view) < PROTOCOL_ROW_BATCHES)
         return call_error(call, "TRYAGAIN row batches wait until all members are upgraded");
     if (call_is(call, 1, "database"))

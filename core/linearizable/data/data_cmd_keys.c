@@ -87,7 +87,7 @@ void data_cmd_flushdb(struct data_call *call)
         call->txn->hides_expired = false;
         data_txn_save_state(call->txn);
     }
-    if (state->keys > 0 || state->loading)
+    if (state->keys > 0 || state->loading || state->filling)
         data_key_flush(call->txn);
     else
         data_key_track(call->txn, DATA_FLUSHED, slice_str(""));

@@ -485,13 +485,13 @@ void data_key_flush(struct data_txn *txn)
 
     data_split_discard_copy(txn);
     state->flushed_revision = state->revision;
-    /* Each epoch takes a revision. A restore has used the next epoch. */
-    for (uint64_t i = 0; i <= state->loading; i++) {
+    /* Each epoch takes a revision. A restore or an import has used the next epoch. */
+    for (uint64_t i = 0; i <= (state->loading || state->filling); i++) {
         data_txn_start_command(txn);
         data_txn_revision(txn);
         state->epoch++;
     }
-    state->keys = state->expiring = state->loading = 0;
+    state->keys = state->expiring = state->loading = state->filling = 0;
     state->foreign_keys = state->foreign_expiring = 0;
     data_split_advance(txn, DATA_SPLIT_END_TRIM);
     data_count_restart(state);
@@ -580,9 +580,9 @@ bool data_watch_holds(struct data_txn *txn, struct slice name, struct data_watch
     if (watch.revision > revision ||
         watch.revision >> DATA_COUNTER_BITS != revision >> DATA_COUNTER_BITS)
         return false;
-    /* An expired field raises the revision only when it is deleted. */
+    /* An expired field raises the revision only when it is deleted. The keys of a sorted import have a revision from before they appear. */
     if (exists)
-        return key.head.revision <= watch.revision && !key.head.has_expired_fields;
+        return watch.existed && key.head.revision <= watch.revision && !key.head.has_expired_fields;
     /* The key may have been created after WATCH and then deleted or flushed. */
     return !watch.existed && data_key_absent_since(txn, &key) <= watch.revision && txn->error == 0;
 }

@@ -171,7 +171,8 @@ static bool state_is_valid(const struct data_state *state)
     return state->time_ms <= INT64_MAX && state->revision >> DATA_COUNTER_BITS < DATA_ERAS &&
            state->flushed_revision <= state->revision && state->epoch <= state->revision &&
            state->generation <= INT64_MAX && state->keys <= INT64_MAX &&
-           state->expiring <= state->keys && state->loading <= 1 &&
+           state->expiring <= state->keys &&
+           state->filling <= (state->loading ? DATA_FILL_NONE : DATA_FILL_ABANDONED) &&
            state->restore_eras < DATA_ERAS && state->changes_floor <= state->revision &&
            state->config.policy < DATA_POLICY_COUNT && state->count_phase <= DATA_COUNT_HEADS &&
            state->shard_bits <= state->announced_bits &&
@@ -184,7 +185,7 @@ static bool state_is_valid(const struct data_state *state)
 size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX])
 {
     const uint64_t *const fields[] = STATE_FIELDS(state);
-    bool restored = state->loading != 0 || state->restore_eras != 0;
+    bool restored = (state->loading | state->filling | state->restore_eras) != 0;
     uint64_t imported = state->config.import.token;
 
     ASSERT(state->coordinates || !state->counts);
@@ -194,7 +195,7 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
                                   : FORMAT;
     uint8_t *p = store_le64(out + 1, state->seed);
     for (size_t i = 0, count = state_fields(out[0]); i < count; i++)
-        p = varint_store(p, *fields[i]);
+        p = varint_store(p, *fields[i] | (fields[i] == &state->loading ? 2 * state->filling : 0));
     if ((state->config.maxmemory | state->config.policy | state->config.events | state->evicted |
          state->count_phase | state->announced_bits | state->config.max_staleness_ms | imported) !=
         0) {
@@ -238,6 +239,8 @@ int data_row_decode_state(struct slice value, struct data_state *state)
                                  .counts = value.data[0] >= FORMAT_COUNTS};
     const uint8_t *p = load_varints(value.data + 9, end, fields, state_fields(value.data[0]));
 
+    state->filling = state->loading / 2;
+    state->loading %= 2;
     if (p != end && state->counts) {
         uint64_t *const optional[] = OPTIONAL_FIELDS(state);
 

@@ -30,6 +30,7 @@
  *   shard_bits, ordered, announced_bits and attempt. One with max-staleness has all ten, and then max_staleness_ms.
  * A shard that takes part in a split has all eleven, and then splitting, foreign_keys and foreign_expiring.
  * A database that has followed a Redis has all fourteen, and then the record data_import.
+ * The varint loading also holds 2 * filling, which needs PROTOCOL_ROW_BATCHES.
  *
  * HEAD. One row per user key.
  *
@@ -222,6 +223,13 @@ enum data_split_failure {
     DATA_SPLIT_FAILURES
 };
 
+/* A sorted import stages rows under the next epoch of a database that is open (data_restore.h). The numbers are on disk. */
+enum data_filling {
+    DATA_FILL_NONE,
+    DATA_FILL_ACTIVE,
+    DATA_FILL_ABANDONED /* the database has got a key first, so data_reclaim_step() deletes those rows */
+};
+
 struct data_state {
     uint64_t seed;     /* of the key hash; random, and fixed by the first write */
     uint64_t time_ms;  /* the time of the last transaction with effects */
@@ -233,6 +241,7 @@ struct data_state {
     uint64_t keys;         /* head rows in this epoch */
     uint64_t expiring;     /* expiry rows in this epoch */
     uint64_t loading;      /* 1 while a restore fills the next epoch (data_restore.h) */
+    uint64_t filling;      /* enum data_filling */
     uint64_t restore_eras; /* how far restores have moved the era ahead of the group's */
 
     bool coordinates; /* the format is 0x82; otherwise the fields below are not stored */

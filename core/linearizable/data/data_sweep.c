@@ -285,6 +285,26 @@ static bool delete_generations(struct reclaim *r)
     return true;
 }
 
+/* A sorted import needs an empty database, so its rows are garbage once there is a key. Returns true if none is left to delete. */
+static bool delete_abandoned(struct reclaim *r)
+{
+    struct data_txn *txn = r->txn;
+    struct data_row_key from, end;
+
+    if (txn->state.filling != DATA_FILL_ABANDONED && (!txn->state.filling || txn->state.keys == 0))
+        return true;
+    data_row_table(&from, data_staged_epoch(txn), 0);
+    data_row_table(&end, data_staged_epoch(txn) + 1, 0);
+    bool ended = delete_range(r, slice_of(from.bytes, DATA_TABLE_PREFIX - 1), &end);
+    uint64_t filling = ended ? DATA_FILL_NONE : DATA_FILL_ABANDONED;
+
+    if (txn->state.filling != filling) {
+        txn->state.filling = filling;
+        data_txn_save_state(txn);
+    }
+    return ended;
+}
+
 bool data_reclaim_step(struct data_txn *txn, uint32_t most)
 {
     struct reclaim r = {txn, most < LIMIT_DATA_STEP ? most : LIMIT_DATA_STEP, 0, false};
@@ -304,7 +324,7 @@ bool data_reclaim_step(struct data_txn *txn, uint32_t most)
     txn->awaits_span = r.waits;
     done |= r.waits;
     r.waits = false;
-    done = done && (delete_generations(&r) || r.waits);
+    done = done && ((delete_generations(&r) && delete_abandoned(&r)) || r.waits);
     txn->awaits_span |= r.waits;
     data_lookahead_end(txn, &loop.lookahead);
     txn->reclaimed_bytes += r.bytes;

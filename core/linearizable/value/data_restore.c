@@ -3,7 +3,7 @@
  *   row       key    value
  *   restore   0x06   the fields of struct restore, each 8 bytes, little-endian
  *
- * The fields from `audit_key` on are absent until the first BATCH, which needs PROTOCOL_ROW_BATCHES. */
+ * The fields from `audit_key` on are absent until the first BATCH or FILL, which need PROTOCOL_ROW_BATCHES. */
 #include "core/linearizable/value/data_restore.h"
 
 #include "base/err.h"
@@ -40,6 +40,7 @@ struct restore {
     uint64_t check_rank;     /* and at this item, or with the audit while this is 0 */
     uint64_t audit_key;
     struct collection_audit audit;
+    uint64_t fill_epoch, fill_seed, fill_bits; /* of the rows that FILL has begun to stage */
 };
 
 #define RESTORE_FIELDS(r)                                                                          \
@@ -47,7 +48,7 @@ struct restore {
         &(r)->run, &(r)->step, &(r)->committed, &(r)->revision, &(r)->keys, &(r)->expiring,        \
             &(r)->check_id.high, &(r)->check_id.low, &(r)->check_rank, &(r)->audit_key,            \
             &(r)->audit.sum, &(r)->audit.rank, &(r)->audit.in_index, &(r)->audit.cursor.high,      \
-            &(r)->audit.cursor.low                                                                 \
+            &(r)->audit.cursor.low, &(r)->fill_epoch, &(r)->fill_seed, &(r)->fill_bits             \
     }
 #define FIRST_FIELDS_BYTES offsetof(struct restore, audit_key)
 
@@ -128,6 +129,43 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
     state->loading = true;
     state->config.import = (struct data_import){0};
     save_restore(txn, &(struct restore){.run = (uint64_t)n[0], .revision = state->revision + 1});
+    resp_integer(reply, (int64_t)data_staged_epoch(txn));
+}
+
+/* SEED and FILL. */
+
+static uint64_t new_audit_key(const struct data_txn *txn)
+{
+    return txn->keyspace->random_bits(txn->keyspace->context) | 1;
+}
+
+/* Only commands respect maxmemory. */
+static bool require_fillable(struct data_txn *txn, uint64_t seed, uint64_t bits)
+{
+    const struct data_state *state = &txn->state;
+
+    if (state->keys > 0 || state->loading || state->splitting != 0 ||
+        state->config.maxmemory != 0 || state->seed != seed || state->shard_bits != bits)
+        refuse(
+            txn,
+            "ERR the database has got keys, a maxmemory or other shards, and takes no sorted rows");
+    return txn->error == 0;
+}
+
+static void fill(struct data_txn *txn, const int64_t n[4], struct resp_out *reply)
+{
+    struct data_state *state = &txn->state;
+
+    if (!data_shard_use_all_here(txn) || !require_fillable(txn, (uint64_t)n[1], state->shard_bits))
+        return;
+    data_key_flush(txn);
+    state->filling = DATA_FILL_ACTIVE;
+    save_restore(txn, &(struct restore){.run = (uint64_t)n[0],
+                                        .revision = state->revision + 1,
+                                        .audit_key = new_audit_key(txn),
+                                        .fill_epoch = data_staged_epoch(txn),
+                                        .fill_seed = state->seed,
+                                        .fill_bits = state->shard_bits});
     resp_integer(reply, (int64_t)data_staged_epoch(txn));
 }
 
@@ -363,7 +401,7 @@ static void load_batch(struct data_txn *txn, struct restore *r, struct slice byt
         refuse_rows(txn);
     }
     if (r->audit_key == 0)
-        r->audit_key = txn->keyspace->random_bits(txn->keyspace->context) | 1;
+        r->audit_key = new_audit_key(txn);
     buf_free(&b.bytes);
     buf_free(&b.plain);
     buf_free(&b.head);
@@ -589,7 +627,7 @@ static bool open_and_check(struct data_txn *txn, struct restore *r)
 
     data_txn_revision(txn);
     state->changes_floor = state->revision;
-    state->loading = false;
+    state->loading = state->filling = 0;
     state->epoch++;
     state->keys = r->keys;
     state->expiring = r->expiring;
@@ -616,11 +654,15 @@ static void check(struct data_txn *txn, struct restore *r, struct resp_out *repl
     resp_integer(reply, ended ? (int64_t)r->keys : -1);
 }
 
-static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struct resp_out *reply)
+static void commit(struct data_txn *txn, struct restore *r, const int64_t n[4],
+                   struct resp_out *reply)
 {
     struct data_state loading = txn->state;
 
-    if (keys != r->keys)
+    if (loading.filling && data_shard_use_all_here(txn) &&
+        (uint64_t)n[3] != (data_state_is_importing(&loading) ? loading.config.import.token : 0))
+        refuse(txn, "ERR the import has ended, or another one has begun");
+    if ((uint64_t)n[2] != r->keys)
         refuse_rows(txn);
     if (txn->error != 0)
         return;
@@ -634,15 +676,22 @@ static void commit(struct data_txn *txn, struct restore *r, uint64_t keys, struc
 
 /* Dispatch. */
 
+static enum data_restore_phase phase_of(const struct data_state *state, const struct restore *r)
+{
+    if (state->loading || state->filling == DATA_FILL_ACTIVE)
+        return state->loading ? DATA_RESTORE_LOADING : DATA_RESTORE_FILLING;
+    return r->committed && (r->fill_epoch == 0 || r->fill_epoch == state->epoch)
+               ? DATA_RESTORE_COMMITTED
+               : DATA_RESTORE_NONE;
+}
+
 static void status(const struct data_txn *txn, const struct restore *r, struct resp_out *reply)
 {
     resp_array(reply, 5);
     resp_integer(reply, (int64_t)data_state_keys(&txn->state));
     resp_integer(reply, (int64_t)txn->state.revision);
     resp_integer(reply, (int64_t)r->run);
-    resp_integer(reply, txn->state.loading ? DATA_RESTORE_LOADING
-                        : r->committed     ? DATA_RESTORE_COMMITTED
-                                           : DATA_RESTORE_NONE);
+    resp_integer(reply, phase_of(&txn->state, r));
     resp_integer(reply, 1 << txn->state.shard_bits);
 }
 
@@ -659,11 +708,14 @@ static bool matches(uint32_t argc, const struct slice *argv, const char *name, u
 
 static bool is_current(const struct data_txn *txn, int64_t token)
 {
-    return txn->state.loading && (uint64_t)token == data_staged_epoch(txn);
+    return (txn->state.loading || txn->state.filling == DATA_FILL_ACTIVE) &&
+           (uint64_t)token == data_staged_epoch(txn);
 }
 
 static bool take_step(struct data_txn *txn, struct restore *r, const int64_t n[4])
 {
+    if (txn->state.filling && !require_fillable(txn, r->fill_seed, r->fill_bits))
+        return false;
     if (!is_current(txn, n[0]))
         refuse(txn,
                "ERR this restore was cancelled by FLUSHDB, FLUSHALL, --abort or another restore");
@@ -699,13 +751,19 @@ void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slic
         status(txn, &r, reply);
     } else if (matches(argc, argv, "begin", 4, 0, n)) {
         begin(txn, n, reply);
+    } else if (matches(argc, argv, "seed", 0, 0, n)) {
+        require_fillable(txn, txn->state.seed, txn->state.shard_bits);
+        data_txn_save_state(txn);
+        resp_integer(reply, (int64_t)txn->state.seed);
+    } else if (matches(argc, argv, "fill", 2, 0, n)) {
+        fill(txn, n, reply);
     } else if (matches(argc, argv, "check", 2, 0, n)) {
         if (take_step(txn, &r, n))
             check(txn, &r, reply);
         save_restore(txn, &r);
-    } else if (matches(argc, argv, "commit", 3, 0, n)) {
+    } else if (matches(argc, argv, "commit", 3, 0, n) || matches(argc, argv, "commit", 4, 0, n)) {
         if (take_step(txn, &r, n))
-            commit(txn, &r, (uint64_t)n[2], reply);
+            commit(txn, &r, n, reply);
         save_restore(txn, &r);
     } else if (matches(argc, argv, "batch", 2, 1, n) || matches(argc, argv, "load", 2, 1, n) ||
                matches(argc, argv, "extend", 2, 2, n)) {

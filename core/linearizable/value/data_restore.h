@@ -12,6 +12,13 @@
  *   CHECK token step                 the check alone: replies -1 if it must be sent again, and at last the keys
  *   COMMIT token step keys           replies 0 if it must be sent again, and at last the new revision
  *
+ * A sorted import begins in another way. The database must stay empty until COMMIT, but serves meanwhile. It keeps its seed, its era
+ * and its settings.
+ *
+ *   SEED                             replies the seed; fails if FILL would
+ *   FILL run seed                    replies a token
+ *   COMMIT token step keys import    fails unless `import` is the token of the active import (data_cmd_import.c), or 0 without one
+ *
  * Each shard of a database is restored by itself, and refuses the keys of other shards. CHECK lets the tool open no shard
  * before all have passed.
  *
@@ -48,7 +55,12 @@ static inline bool data_restore_suits_batch(struct slice key)
            (key.data[0] == DATA_TABLE_ELEMENT && !slice_equal(key, DATA_RESTORE_CONFIG));
 }
 
-enum data_restore_phase { DATA_RESTORE_NONE, DATA_RESTORE_LOADING, DATA_RESTORE_COMMITTED };
+enum data_restore_phase {
+    DATA_RESTORE_NONE,
+    DATA_RESTORE_LOADING,
+    DATA_RESTORE_COMMITTED,
+    DATA_RESTORE_FILLING
+};
 
 /* Execute one of the commands above, whose name is argv[0]. Writes one reply, or fails the transaction. No
  * argument makes it fail with -ERR_CORRUPT. */

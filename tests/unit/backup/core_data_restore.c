@@ -474,6 +474,60 @@ static void the_check_of_large_collections_looks_up_no_member(void **state)
     expect("SISMEMBER set 2999", ":1");
 }
 
+static void begin_fill(void)
+{
+    expect("FLUSHDB", "+OK");
+    assert_int_equal(strtoll(restore("seed", 0, NULL, NULL) + 1, NULL, 10), seed);
+    token = strtoll(restore("fill", 2, (int64_t[]){7, seed}, NULL) + 1, NULL, 10);
+    step = 0;
+    assert_true(token > 0 && load(all_records()));
+}
+
+static void a_fill_serves_an_empty_database_until_its_commit(void **state)
+{
+    (void)state;
+    assert_int_equal(restore("fill", 2, (int64_t[]){7, seed}, NULL)[0], '-');
+    begin_fill();
+    reclaim_all();
+    assert_string_equal(check(), ":6\r\n");
+    expect("EXISTS list", ":0");
+    /* These take revisions, as a lease would. */
+    expect("SET other 1", "+OK");
+    expect("DEL other", ":1");
+    begin();
+    struct data_watch watch = data_watch_start(&db.txn, slice_str("list"));
+
+    finish();
+    assert_int_equal(restore("commit", 4, (int64_t[]){token, step, keys, 5}, NULL)[0], '-');
+    assert_true(commit());
+    expect("LLEN list", ":70");
+    assert_int_equal(db.txn.state.revision >> DATA_COUNTER_BITS, 0);
+    begin();
+    assert_false(data_watch_holds(&db.txn, slice_str("list"), watch));
+    finish();
+}
+
+static void a_key_or_a_flush_ends_a_fill_and_its_rows_never_appear(void **state)
+{
+    (void)state;
+    for (int sweeps = 0; sweeps < 3; sweeps++) {
+        begin_fill();
+        reclaim_all();
+        expect("SET other 1", "+OK");
+        assert_false(commit());
+        for (int i = 0; i < sweeps; i++)
+            assert_true(reclaim_step(2));
+        expect("DEL other", ":1");
+        if (sweeps < 2)
+            expect("FLUSHDB", "+OK");
+        assert_false(commit());
+        expect("EXISTS list zset stream hash timed long", ":0");
+        reclaim_all();
+        assert_int_equal(
+            rows_in(DATA_TABLE_HEAD) + rows_in(DATA_TABLE_ELEMENT) + rows_in(DATA_TABLE_EXPIRY), 0);
+    }
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up_backup, tear_down_backup)
 
 int main(void)
@@ -493,6 +547,8 @@ int main(void)
     };
     const struct CMUnitTest of_batches[] = {
         TEST(a_forged_batch_stores_no_row),
+        TEST(a_fill_serves_an_empty_database_until_its_commit),
+        TEST(a_key_or_a_flush_ends_a_fill_and_its_rows_never_appear),
         TEST(the_check_of_large_collections_looks_up_no_member),
     };
     int failed = cmocka_run_group_tests(tests, NULL, NULL);

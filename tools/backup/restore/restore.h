@@ -42,12 +42,26 @@ bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift)
 
 /* restore_rows.c: a linearizable database. */
 
+/* The rows of a sorted import, in place of files. */
+struct restore_feed {
+    uint64_t seed;
+    int64_t import_token; /* for COMMIT */
+
+    /* The next row in order, or with `rewinds` the first, and the slot of its key. -ERR_NOTFOUND at the end. */
+    int (*next)(void *arg, bool rewinds, struct archive_row *row, uint32_t *slot);
+
+    /* It runs regularly, and with `commits` before each COMMIT. False ends the work without a message. */
+    bool (*proceed)(void *arg, bool commits);
+    void *arg;
+};
+
 /* What a backup holds of a linearizable database. */
 struct restore_source {
     uint32_t database;                /* in the cluster */
     const struct archive_file *files; /* in the order to apply them */
     uint32_t count;                   /* 0 if the backup lacks the database */
     struct archive_totals totals;
+    struct restore_feed *feed; /* or NULL */
 
     struct ttl_shift shift;
     struct row_router router;

@@ -14,6 +14,7 @@
 
 #define CHECK_BYTES  ((size_t)512 << 10) /* a step of the check counts as so many */
 #define CHECKS_LEAST 4                   /* in flight */
+#define FEED_ROWS    256                 /* between two calls of `proceed` */
 #define RESTARTS     10
 
 struct loader {
@@ -120,11 +121,14 @@ static bool begin_shard(struct loader *l, uint32_t shard)
     /* A key can come from any shard, and its revision must not fall. */
     for (uint32_t i = 0; i < source->count; i++)
         revision = source->files[i].revision > revision ? source->files[i].revision : revision;
-    begin_command(job, source->database, shard, "BEGIN", 4);
+    begin_command(job, source->database, shard, source->feed != NULL ? "FILL" : "BEGIN",
+                  source->feed != NULL ? 2 : 4);
     pipeline_number(&job->node, l->run);
-    pipeline_number(&job->node, (int64_t)seed);
-    pipeline_number(&job->node, (int64_t)revision);
-    pipeline_number(&job->node, l->run & RESTORE_RUN_REPLACES);
+    pipeline_number(&job->node, (int64_t)(source->feed != NULL ? source->feed->seed : seed));
+    if (source->feed == NULL) {
+        pipeline_number(&job->node, (int64_t)revision);
+        pipeline_number(&job->node, l->run & RESTORE_RUN_REPLACES);
+    }
     uint64_t sent_us = clock_mono_us();
 
     if (!job_read(job, &job->node, &reply))
@@ -141,7 +145,9 @@ static bool begin_shards(struct loader *l, const struct restore_status *status)
 {
     /* FLUSHDB cancels the loading shards, and also empties the open ones. */
     bool resumes = restore_rows_count(status, l->run, DATA_RESTORE_COMMITTED) +
-                       restore_rows_count(status, l->run, DATA_RESTORE_LOADING) ==
+                       restore_rows_count(status, l->run,
+                                          l->source->feed != NULL ? DATA_RESTORE_FILLING
+                                                                  : DATA_RESTORE_LOADING) ==
                    status->shards;
 
     /* Keys in a database that was flushed meanwhile are those of clients. */
@@ -310,11 +316,43 @@ static bool prepare_router(struct loader *l)
     return source->has_learned && job_open(l->job, &l->job->node);
 }
 
-/* The files' own order fetches each pack of an archive once. */
-static bool send_files(struct loader *l)
+static bool may_proceed(const struct loader *l, bool commits)
 {
-    bool ok = l->source->count == 0 ||
-              (prepare_router(l) && read_files(l, true) && row_sender_finish(&l->sender));
+    const struct restore_feed *feed = l->source->feed;
+
+    return feed == NULL || feed->proceed(feed->arg, commits);
+}
+
+static bool send_feed(struct loader *l)
+{
+    struct restore_source *source = l->source;
+    struct archive_row row;
+    uint32_t slot;
+    bool ok = row_sender_start_file(&l->sender, true);
+    int rc = 0;
+
+    source->totals.keys = 0;
+    for (uint64_t i = 0; ok && !l->sender.window.refused &&
+                         (rc = source->feed->next(source->feed->arg, i == 0, &row, &slot)) == 0;
+         i++) {
+        uint32_t shard = data_row_shard_of_slot(slot, (uint32_t)__builtin_ctz(l->sender.shards));
+
+        source->totals.keys += row.key.data[0] == DATA_TABLE_HEAD;
+        ok = (l->is_open[shard] || row_sender_add(&l->sender, shard, &row)) &&
+             (i % FEED_ROWS != 0 || may_proceed(l, false));
+    }
+    return rc == 0 || rc == -ERR_NOTFOUND
+               ? ok
+               : job_fail(l->job, "cannot read the sorted keys: %s", err_text(rc));
+}
+
+/* The files' own order fetches each pack of an archive once. */
+static bool send_rows(struct loader *l)
+{
+    bool ok = (l->source->feed != NULL
+                   ? send_feed(l)
+                   : l->source->count == 0 || (prepare_router(l) && read_files(l, true))) &&
+              row_sender_finish(&l->sender);
 
     row_sender_free(&l->sender);
     buf_free(&l->plain);
@@ -345,16 +383,21 @@ static bool repeat_step(struct loader *l, uint32_t shard, bool commits, int64_t 
     size_t most =
         CHECKS_LEAST + job_window_bytes(l->job, l->sender.window.round_trip_us) / CHECK_BYTES;
     int64_t unfinished = commits ? 0 : -1;
+    bool is_fenced = commits && l->source->feed != NULL;
 
     *result = unfinished;
     for (size_t window = 1; !l->sender.window.refused && *result == unfinished; window = most) {
+        if (!may_proceed(l, commits))
+            return false;
         while (node->pending < window) {
             begin_command(l->job, l->source->database, shard, commits ? "COMMIT" : "CHECK",
-                          2 + commits);
+                          2u + commits + is_fenced);
             pipeline_number(node, l->sender.targets[shard].token);
             pipeline_number(node, l->sender.targets[shard].step++);
             if (commits)
                 pipeline_number(node, l->keys[shard]);
+            if (is_fenced)
+                pipeline_number(node, l->source->feed->import_token);
         }
         if (!await(l, node->pending - 1, result))
             return false;
@@ -366,19 +409,21 @@ static bool repeat_step(struct loader *l, uint32_t shard, bool commits, int64_t 
     return ok;
 }
 
-/* Learn how many keys each shard has. The only shard of a database has all, and its COMMIT checks them. */
+/* Learn how many keys each shard has. The only shard of a database has all, and its COMMIT checks them. That of an import
+ * must be one step, because the import's token changes. */
 static bool check(struct loader *l)
 {
     int64_t missing = (int64_t)l->source->totals.keys;
+    bool checks = l->sender.shards > 1 || l->source->feed != NULL;
 
     l->keys[0] = missing;
-    for (uint32_t i = 0; l->sender.shards > 1 && i < l->sender.shards; i++) {
+    for (uint32_t i = 0; checks && i < l->sender.shards; i++) {
         if (!l->is_open[i] && !repeat_step(l, i, false, &l->keys[i]))
             return false;
         missing -= l->keys[i];
     }
     /* If a shard is open, an earlier attempt has compared the sum. */
-    return l->sender.shards == 1 || l->open_shards > 0 || l->sender.window.refused ||
+    return !checks || l->open_shards > 0 || l->sender.window.refused ||
            routed(l, missing == 0 ? 0 : -ERR_FORMAT);
 }
 
@@ -388,7 +433,7 @@ static bool load(struct loader *l)
         return false;
     if (l->open_shards == l->sender.shards)
         return true;
-    if (!send_files(l) || !check(l))
+    if (!send_rows(l) || !check(l))
         return false;
     for (uint32_t i = 0; i < l->sender.shards; i++)
         if (!l->is_open[i] && !repeat_step(l, i, true, &(int64_t){0}))

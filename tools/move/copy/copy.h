@@ -94,10 +94,11 @@ struct copy {
     bool check_existing;       /* ask the target for each key before reading its value */
     bool all_databases;        /* so the report names each key's database */
     uint32_t listed_database;  /* which is this one */
-    bool drains;               /* a signal does not stop the copy at once */
-    const char *alternative;   /* what to do about a write that cannot be followed or replayed */
-    uint64_t retry_us;         /* for how long failures may last */
-    uint64_t run_id;           /* makes the staging names unique */
+    bool sorts;  /* the keys stay in the tool for now, and need no marker (sorted_import.h) */
+    bool drains; /* a signal does not stop the copy at once */
+    const char *alternative; /* what to do about a write that cannot be followed or replayed */
+    uint64_t retry_us;       /* for how long failures may last */
+    uint64_t run_id;         /* makes the staging names unique */
     struct throttle throttle;
     struct progress progress;
 

@@ -25,7 +25,7 @@ void marker_set(struct copy *c, struct slice key)
 {
     const struct reply *reply;
 
-    if (c->stop[0] != 0 ||
+    if (c->stop[0] != 0 || c->sorts ||
         (c->markers != NULL && c->markers->server.database == c->target.database))
         return;
     struct marker *m = malloc(sizeof *m);

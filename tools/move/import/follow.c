@@ -159,13 +159,15 @@ static void count_replayed_keys(struct follow *f)
 }
 
 /* The source has no replication ID, so a run that continues a killed one starts again from the snapshot. */
-void follow_replay(struct copy *c, const char *path, struct rdb_file *base, const struct aof *aof)
+void follow_replay(struct copy *c, const struct follow_options *options, const char *path,
+                   struct rdb_file *base, const struct aof *aof)
 {
     const char *match = c->match != NULL ? c->match : "*";
     struct follow_source s = {.control.address = "the append-only file",
                               .status.spool = {.fd = aof->fd, .generation = 1, .end = aof->size},
                               .generation = 1};
     struct follow f = {.copy = c,
+                       .options = options,
                        .name = "the replay of an append-only file",
                        .identity = hash64_seed(path, strlen(path), hash64(match, strlen(match))),
                        .sources = &s,

@@ -96,7 +96,8 @@ struct follow {
 bool follow_run(struct copy *c, const struct follow_options *options);
 
 /* Applies an append-only file that has been checked, like the spool of a primary. `path` identifies it. The target is open. */
-void follow_replay(struct copy *c, const char *path, struct rdb_file *base, const struct aof *aof);
+void follow_replay(struct copy *c, const struct follow_options *options, const char *path,
+                   struct rdb_file *base, const struct aof *aof);
 
 /* ---- follow_source.c ---- */
 

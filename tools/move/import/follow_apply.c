@@ -7,6 +7,7 @@
 #include "tools/move/copy/rebuild.h"
 #include "tools/move/format/psync.h"
 #include "tools/move/import/indexes.h"
+#include "tools/move/import/sorted_import.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -63,13 +64,17 @@ static bool may_replace_libraries(const struct follow *f)
 struct loader {
     struct follow *follow;
     struct follow_target *target;
+    struct sorted_import *sorted; /* takes the commands instead, or NULL */
 };
 
 static void send_command(void *loader, size_t count, const struct slice *words)
 {
     const struct loader *l = loader;
 
-    writer_add(&l->target->writer, count, words);
+    if (l->sorted != NULL)
+        sorted_import_execute(l->sorted, count, words);
+    else
+        writer_add(&l->target->writer, count, words);
     for (size_t i = 1; i < count; i++)
         l->follow->copy->progress.bytes += words[i].len;
     follow_target_send_full(l->follow);
@@ -116,6 +121,45 @@ static void load_keys(struct loader *l, const struct follow_source *s, const str
             copy_fail(c, COPY_STOP,
                       "cannot follow a key that is not moved; change it at the source, or %s",
                       c->alternative);
+    }
+}
+
+static int64_t renew(void *loader, bool commits)
+{
+    const struct loader *l = loader;
+
+    (commits ? follow_target_commit_all : follow_target_renew_all)(l->follow);
+    return l->target->writer.token;
+}
+
+static void load_target(struct loader *l, struct follow_source *s, const struct rebuild *r)
+{
+    struct follow_target *t = l->target;
+    struct sorted_import_options options = {.target = &t->writer.server,
+                                            .spool_directory = l->follow->options->spool_directory,
+                                            .renew = renew,
+                                            .arg = l};
+    size_t count;
+    const struct rdb_section *sections = rdb_file_sections(r->file, &count);
+
+    for (size_t i = 0; i < count; i++) {
+        options.keys += sections[i].database == t->source_database ? sections[i].records : 0;
+        options.bytes +=
+            sections[i].database == t->source_database ? sections[i].end - sections[i].start : 0;
+    }
+    /* The other primaries of a Redis Cluster would find the database in use. */
+    if (options.keys > 0 && l->follow->source_count == 1) {
+        follow_target_commit_all(l->follow);
+        l->sorted = sorted_import_begin(r->copy, &options);
+    }
+    load_keys(l, s, r);
+    struct sorted_import *sorted = l->sorted;
+
+    l->sorted = NULL;
+    if (sorted != NULL && !sorted_import_end(sorted)) {
+        r->file->failed = false;
+        follow_target_flush(l->follow, t, s);
+        load_keys(l, s, r);
     }
 }
 
@@ -172,7 +216,7 @@ void follow_apply_snapshot(struct follow *f, struct follow_source *s, struct rdb
     if (s->index == 0)
         functions_from_file(c, file, may_replace_libraries(f) ? FUNCTIONS_REPLACE : FUNCTIONS_ADD);
     for (loader.target = f->targets; loader.target < f->targets + f->target_count; loader.target++)
-        load_keys(&loader, s, &rebuild);
+        load_target(&loader, s, &rebuild);
     rebuild_check_file(&rebuild);
     s->applied = (struct source_position){.offset = s->status.spool.start,
                                           .database = file->stream_database,

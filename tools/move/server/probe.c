@@ -147,6 +147,16 @@ bool probe_is_one_group(struct server *s)
     return is_one && !s->available;
 }
 
+uint64_t probe_used_memory(struct server *s)
+{
+    char *info = probe_info(s, "memory");
+    uint64_t bytes =
+        strtoull(text_after(info != NULL ? info : "", "\nused_memory_dataset:"), NULL, 10);
+
+    free(info);
+    return bytes;
+}
+
 /* The port on which the node has accepted our connection, or 0. */
 static uint64_t local_port(struct server *s)
 {

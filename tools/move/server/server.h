@@ -125,6 +125,9 @@ bool probe_is_one_group(struct server *s);
  * connection has failed. */
 char *probe_info(struct server *s, const char *section);
 
+/* The bytes of all databases, or 0 if the server does not say. */
+uint64_t probe_used_memory(struct server *s);
+
 /* Names a key for a question whose answer does not depend on the key's value. The name starts like
  * s->match, because the user may be restricted to such keys. */
 const char *probe_key(const struct server *s, uint32_t number, char key[SERVER_PROBE_KEY]);
