@@ -317,8 +317,11 @@ static size_t needed_len(struct slice key, struct slice value)
     return is_element(key) ? 1 : data_row_summary_len(key, value);
 }
 
+static _Thread_local bool omits_values;
+
 void disk_rows_omit_values(bool on)
 {
+    omits_values = on;
     runs_omit_values(on ? needed_len : NULL);
 }
 
@@ -430,7 +433,8 @@ static int read_value(struct disk_rows *r, int err, struct slice *value)
     if (err == 0 && c->row != NULL)
         *value = disk_node_value(disk_node_of(c->row));
     else if (err == 0 && c->in_batch)
-        err = group_bulk_value(&c->overlay->bulks, c->batch_row, value);
+        err = (omits_values ? group_bulk_summary : group_bulk_value)(&c->overlay->bulks,
+                                                                     c->batch_row, value);
     else if (err == 0 && r->copied == NULL)
         err = mixed_table_value(&r->in_tree, value);
     else if (err == 0 && (err = mixed_table_stored(&r->in_tree, r->copied)) == 0)

@@ -157,3 +157,18 @@ int group_bulk_value(struct group_bulks *list, struct group_bulk_row row, struct
 
     return stored_value_expand(&stored, &list->plain, value);
 }
+
+int group_bulk_summary(struct group_bulks *list, struct group_bulk_row row, struct slice *value)
+{
+    const struct stored_value stored = group_bulk_stored(row);
+
+    buf_clear(&list->plain);
+    uint8_t *out = stored.summary.len > 0 ? buf_reserve(&list->plain, stored.plain_len) : NULL;
+
+    if (out == NULL)
+        return stored_value_expand(&stored, &list->plain, value);
+    memset(mempcpy(out, stored.summary.data, stored.summary.len), 0,
+           stored.plain_len - stored.summary.len);
+    *value = slice_of(out, stored.plain_len);
+    return 0;
+}

@@ -74,4 +74,7 @@ struct stored_value group_bulk_stored(struct group_bulk_row row);
 /* The plain value, until the next call. -ERR_NOTFOUND for a span, -ERR_CORRUPT, -ERR_NOMEM. */
 int group_bulk_value(struct group_bulks *list, struct group_bulk_row row, struct slice *value);
 
+/* As group_bulk_value(), for a row of a batch. A value that has a summary reads as that and zeros, and is not decompressed. */
+int group_bulk_summary(struct group_bulks *list, struct group_bulk_row row, struct slice *value);
+
 #endif
