@@ -36,6 +36,9 @@ struct coord_host {
     int (*fetch)(void *arg, uint64_t token);
     int (*store)(void *arg, uint32_t partition, const struct position *pos, struct slice object,
                  bool shrinks, uint64_t *lsn);
+    /* As store_append(). After 0, the host calls coord_fetched() when it has ended, however it has. May be NULL. */
+    int (*append)(void *arg, uint32_t partition, struct slice batch, uint64_t expected_rows,
+                  uint64_t token);
     /* Is there room for writes? If not, the vnode lacks what it was sent. May be NULL: yes. */
     bool (*has_room)(void *arg, uint32_t partition);
     int (*next_dot)(void *arg, uint32_t partition, struct dot *out);

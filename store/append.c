@@ -68,6 +68,11 @@ int store_append(struct store *s, uint32_t partition, struct slice batch, uint64
     return 0;
 }
 
+void store_append_set_time(struct store *s, uint64_t now_ms)
+{
+    s->now_ms = now_ms;
+}
+
 void store_append_forget(struct store *s, const void *arg)
 {
     for (struct append *a = s->appends; a != NULL; a = a->next)

@@ -39,6 +39,9 @@ typedef void store_append_fn(void *arg, const struct store_appended *result);
 int store_append(struct store *s, uint32_t partition, struct slice batch, uint64_t expected_rows,
                  store_append_fn *done, void *arg);
 
+/* Before an append of new objects. It leaves out those that are newer than the store's wall time, which is that of its last turn. */
+void store_append_set_time(struct store *s, uint64_t now_ms);
+
 /* Make no more callbacks with this argument. Its batches may still be written. store_close() makes none either. */
 void store_append_forget(struct store *s, const void *arg);
 

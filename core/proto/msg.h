@@ -17,7 +17,8 @@ enum put_op {
         3, /* store the siblings of a backup (core/available/object/object_backup.h); protocol 3 */
     /* The value is a request of core/linearizable/data/data_request.h for the key's mergeable state. The answer's context is
      * its reply. */
-    PUT_UPDATE = 4
+    PUT_UPDATE = 4,
+    PUT_BATCH = 5 /* many keys (core/available/coord/coord_batch.h); protocol 10 */
 };
 
 enum put_flags {
@@ -44,7 +45,8 @@ enum put_result_flags {
     PUT_EXISTED = 1, /* there was a live value before */
     PUT_APPLIED = 2, /* something was written (conditions held) */
     PUT_UNHEARD =
-        4 /* what others know of the key had to be heard first, and was not: nothing was written */
+        4, /* what others know of the key had to be heard first, and was not: nothing was written */
+    PUT_UNCOVERED = 8 /* a batch of deletes may have missed a version */
 };
 
 enum get_flags {
@@ -61,7 +63,9 @@ enum merge_flags {
     MERGE_SYNCED = 4,
     MERGE_SPARE = 8, /* others can make the quorum: a replica that is being filled need not hurry */
     MERGE_SHIPPED = 16, /* from another data centre: answer when the local write quorum has it */
-    MERGE_RELAYED = 32  /* such an object, from the local replica that received it */
+    MERGE_RELAYED = 32, /* such an object, from the local replica that received it */
+    /* `object` is a batch (core/available/coord/coord_batch.h). A `repair` of 1 in the answer stands for PUT_UNCOVERED. Protocol 10. */
+    MERGE_BATCH = 64
 };
 
 enum read_flags {

@@ -165,5 +165,5 @@ uint64_t sim_run_commands(const struct sim_options *options)
     check_faults(s, RACE_KEYS);
     check_distance(s, SIM_KEYS - 1);
     check_degraded(s, 0);
-    return s->trace;
+    return s->trace ^ check_batches(options);
 }

@@ -5,7 +5,8 @@
  *   commands_race.c    concurrent commands in a healthy cluster must be linearizable
  *   commands_faults.c  what must hold across partitions, restarts and slow primaries
  *   commands_distance.c  what must hold at two data centres and with slow disks
- *   commands_degraded.c  what must hold beside a node with a bad disk or bad links */
+ *   commands_degraded.c  what must hold beside a node with a bad disk or bad links
+ *   commands_batch.c   what must hold for the keys that a batch confirms */
 #ifndef CLOCKWISE_TESTS_SIM_COMMANDS_H
 #define CLOCKWISE_TESTS_SIM_COMMANDS_H
 
@@ -75,6 +76,8 @@ void check_races(struct sim *s, unsigned key);
 /* Like check_races(), with only read-modify-write commands and no further fault. */
 void check_one_coordinator(struct sim *s, unsigned key);
 void check_degraded(struct sim *s, unsigned key);
+/* In a cluster of its own. Returns its trace. */
+uint64_t check_batches(const struct sim_options *options);
 /* Uses the keys from `key` on, one for each fault. */
 void check_faults(struct sim *s, unsigned key);
 

@@ -9,6 +9,7 @@
 #include "core/available/coord/coord_event.h"
 #include "core/available/handoff/ship_gaps.h"
 #include "core/available/large/large_impl.h"
+#include "core/available/object/object_batch.h"
 #include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/relaxed.h"
 #include "tests/sim/pages.h"
@@ -133,6 +134,51 @@ static int host_store(void *arg, uint32_t partition, const struct position *pos,
     (void)shrinks;
     ASSERT(partition == w->sim->key[k].partition);
     return disk_store(w, k, object, lsn);
+}
+
+static void appended(struct sim *s, const struct event *e)
+{
+    struct worker *w = e->p;
+
+    if (node_defer(s, w->node, e) || !w->up || w->incarnation != e->b)
+        return;
+    coord_fetched(w->coord, e->a, s->now);
+    worker_turn(w);
+}
+
+/* Like the store, it may leave out any row, and it ends after its sync. */
+static int host_append(void *arg, uint32_t partition, struct slice batch, uint64_t expected_rows,
+                       uint64_t token)
+{
+    static struct {
+        struct object object;
+        uint8_t room[OBJECT_PACK_ROOM];
+    } r;
+    struct worker *w = arg;
+    struct sim *s = w->sim;
+    struct stored_value value;
+    struct row_batch rows;
+    struct slice pos, plain, own;
+    struct buf scratch = {0};
+    uint64_t lsn;
+
+    (void)expected_rows;
+    if (sim_percent(s, 10))
+        return -ERR_BUSY;
+    ASSERT(row_batch_open(&rows, batch) == 0);
+    while (row_batch_next(&rows, &pos, &value)) {
+        unsigned k = key_at(s, (const struct position *)pos.data);
+
+        ASSERT(pos.len == POSITION_BYTES && partition == s->key[k].partition);
+        ASSERT(stored_value_expand(&value, &scratch, &plain) == 0);
+        ASSERT((object_is_packed(plain) ? object_unpack(&r.object, plain, r.room)
+                                        : object_open(&r.object, plain)) == 0);
+        if (disk_load(w, k, &own) == -ERR_NOTFOUND && sim_percent(s, 80))
+            disk_store(w, k, r.object.encoded, &lsn);
+    }
+    buf_free(&scratch);
+    sim_after(s, 4 * s->sync_us + sim_range(s, 1, MS(5)), appended, w, token, w->incarnation);
+    return 0;
 }
 
 static int host_load_at(void *arg, uint32_t partition, const struct position *pos,
@@ -553,6 +599,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
                               .load = host_load,
                               .fetch = cold_fetch,
                               .store = host_store,
+                              .append = host_append,
                               .next_dot = host_next_dot,
                               .witness_dot = host_witness_dot,
                               .hint_add = host_hint_add,

@@ -10,6 +10,9 @@ static inline uint8_t known_since(const struct msg *m)
 {
     if (m->kind == MSG_SCAN && m->u.SCAN.counts != 0)
         return PROTOCOL_KEY_COUNTS;
+    if ((m->kind == MSG_PUT && m->u.PUT.op == PUT_BATCH) ||
+        (m->kind == MSG_MERGE && m->u.MERGE.flags & MERGE_BATCH))
+        return PROTOCOL_ROW_BATCHES;
     return m->kind == MSG_PLACEMENT ? PROTOCOL_PLACEMENT_REPLIES : 0;
 }
 

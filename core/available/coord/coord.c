@@ -218,6 +218,10 @@ void coord_release(struct coord *c, struct request *r)
     hold_drop(&c->holds, &r->key);
     hold_drop(&c->holds, &r->context);
     hold_drop(&c->holds, &r->old);
+    if (r->is_batch) {
+        c->batch_bytes -= buf_len(&r->u.rows);
+        buf_free(&r->u.rows);
+    }
     table_give(&c->table, r);
 }
 
@@ -462,6 +466,8 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
             return;
         if (m->status == ERR_STALE)
             put_await_ring(&r->u.put);
+        if (r->is_batch && m->repair != 0)
+            r->flags |= PUT_UNCOVERED;
         if (m->status == -LARGE_LACKS_PAGES)
             coord_large_offer_patch(c, r, target);
         else
@@ -653,6 +659,7 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
 
         switch ((enum request_kind)r->kind) {
         case REQUEST_FREE:
+        case REQUEST_BATCH:
         case REQUEST_QUERY: /* it asks the next replica soon */
             break;
         case REQUEST_PUT:
@@ -736,6 +743,8 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
             coord_cold_continue(c, r);
         else if (r->kind == REQUEST_RMW)
             coord_rmw_continue(c, r);
+        else if (r->kind == REQUEST_BATCH)
+            coord_batch_continue(c, r);
         else if (r->kind == REQUEST_QUERY)
             tick_query(c, r);
         else if (r->kind == REQUEST_AFTER)

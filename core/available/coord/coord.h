@@ -2,7 +2,7 @@
  * gives it client requests, messages, durability news and the time, and carries out what it asks for
  * through struct coord_host. No allocation after coord_init(); everything in flight lives in fixed
  * tables inside the memory given. Only the bytes of requests that wait for the disk may overflow to the heap. So does the work
- * on large collections (core/available/large/large.h).
+ * on large collections (core/available/large/large.h) and on batches (coord_batch.h).
  *
  * The ways of a request (Dynamo §4.5, §4.6, §5):
  *   - this worker owns the key's vnode on a node of the preference list: it coordinates;

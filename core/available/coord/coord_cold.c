@@ -317,9 +317,17 @@ void coord_cold_forget(struct coord *c, struct request *r)
 void coord_close(struct coord *c)
 {
     large_close(c->large);
-    for (uint32_t slot = 0; slot < c->table.ready && c->cold.overflow_bytes > 0; slot++)
-        if (c->table.slots[slot].kind == REQUEST_COLD)
-            coord_cold_forget(c, &c->table.slots[slot]);
+    for (uint32_t slot = 0; slot < c->table.ready && c->cold.overflow_bytes + c->batch_bytes > 0;
+         slot++) {
+        struct request *r = &c->table.slots[slot];
+
+        if (r->kind == REQUEST_COLD)
+            coord_cold_forget(c, r);
+        else if (r->kind == REQUEST_BATCH)
+            coord_batch_release(c, r);
+        else if (r->kind == REQUEST_PUT && r->is_batch)
+            coord_release(c, r);
+    }
 }
 
 void coord_cold_link_down(struct coord *c, struct request *r)
@@ -337,7 +345,7 @@ void coord_fetched(struct coord *c, uint64_t token, uint64_t now_us)
         large_fetched(c->large, token);
         return;
     }
-    ASSERT(r->kind == REQUEST_COLD || r->kind == REQUEST_RMW);
+    ASSERT(r->kind == REQUEST_COLD || r->kind == REQUEST_RMW || r->kind == REQUEST_BATCH);
     table_schedule(&c->table, r, now_us);
 }
 

@@ -5,6 +5,7 @@
  *   coord_get.c      reads coordinated here: actions of get.h carried out
  *   coord_forward.c  requests sent on to another coordinator
  *   coord_rmw.c      writes that depend on the old value, and the read before them
+ *   coord_batch.c    writes of many keys with one quorum
  *   coord_park.c     writes of other coordinators that have to wait a moment, in their order
  *   coord_cold.c     requests that wait, and what wakes them
  *   coord_change.c   both of them while the ring changes, and what replicas let count
@@ -25,6 +26,7 @@
 #define CLOCKWISE_CORE_COORD_IMPL_H
 
 #include "core/available/coord/coord.h"
+#include "core/available/object/object_pack.h"
 #include "core/available/quorum/get.h"
 #include "core/available/quorum/put.h"
 #include "core/planted.h"
@@ -167,6 +169,7 @@ enum request_kind {
     REQUEST_RMW,   /* a write that waits for its read */
     REQUEST_AFTER, /* a read that must cover a context */
     REQUEST_QUERY, /* a read of a large collection */
+    REQUEST_BATCH, /* the work of coord_batch.h before its quorum, or at a replica */
     REQUEST_COLD   /* waits, and then runs again */
 };
 
@@ -286,6 +289,7 @@ struct request {
     uint32_t flags; /* enum put_result_flags */
     uint32_t partition;
     bool synced;           /* a write: replicas are to answer when they have synced it */
+    bool is_batch;         /* a write of the rows in u.rows */
     bool wants_summary;    /* a read with GET_SUMMARY */
     uint16_t cold_actions; /* a read: it ends only after so many COLD_GET_ACTION */
     struct asker asker;
@@ -317,7 +321,11 @@ struct request {
         uint8_t replicas, primaries, synced;
     } asked; /* the client's W, PW and DW, or R and PR; 0: as configured */
     union {
-        struct put put;
+        struct {
+            struct put put;
+            struct buf rows; /* the object of a MERGE_BATCH */
+        };
+        struct buf batch; /* holds the struct batch of coord_batch.c */
         struct get get;
         struct forward forward;
         struct rmw rmw;
@@ -401,6 +409,7 @@ struct coord {
         size_t overflow_bytes;
         struct cold_list lists[COLD_LISTS], parked[COLD_LISTS];
     } cold;
+    size_t batch_bytes; /* that batches take on the heap */
     struct large *large;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
     struct holds holds;
@@ -416,6 +425,7 @@ struct coord {
     struct request_heir heir;
     uint32_t forgotten_count;
     struct request_id forgotten[2 * LIMIT_IDS]; /* what the heir has heard of */
+    uint8_t unpacked[OBJECT_PACK_ROOM];         /* a row of a batch */
     uint8_t after_key[LIMIT_KEY];               /* last: it stays untouched without such reads */
 };
 
@@ -571,6 +581,13 @@ int coord_put_after_read(struct coord *c, const struct asker *asker, const struc
 /* Replicate an object that the own vnode holds, as if it had just been written here. There must be room for the request. */
 void coord_put_replicate(struct coord *c, const struct asker *asker, const struct place *place,
                          struct slice key, struct slice object, struct dot dot);
+/* Apply and store a write that needs no answer, and replicate nothing. After 0, scratch_a has the object. It writes no large
+ * collection. It may return a wait_reason. */
+int coord_put_locally(struct coord *c, const struct place *place, const struct msg_PUT *put);
+/* Begin the quorum of a batch, and take over `rows`. The reply will have `written` as its context. 0 or -ERR_BUSY. */
+int coord_put_replicate_batch(struct coord *c, const struct asker *asker, const struct place *place,
+                              const struct msg_PUT *put, struct buf *rows, struct slice written,
+                              bool is_uncovered);
 /* Replace an unanswered write by a new quorum at this place. 0, or -ERR_BUSY: nothing has changed. */
 int coord_put_repeat(struct coord *c, struct request *r, const struct place *place,
                      struct slice key);
@@ -579,6 +596,14 @@ void coord_put_event(struct coord *c, struct request *r, struct put_event event)
 void coord_put_resume_send(struct coord *c, struct request *r, uint8_t target);
 
 void coord_put_keep_hint(struct coord *c, struct request *r, uint8_t primary);
+
+/* coord_batch.c. The first returns 0 or -ERR_BUSY. After an error of the second, the caller answers. */
+int coord_batch_put(struct coord *c, const struct asker *asker, const struct place *place,
+                    const struct msg_PUT *put);
+int coord_batch_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m);
+/* A REQUEST_BATCH is due. */
+void coord_batch_continue(struct coord *c, struct request *r);
+void coord_batch_release(struct coord *c, struct request *r);
 
 /* coord_get.c. -ERR_BUSY likewise. */
 int coord_get_here(struct coord *c, const struct asker *asker, const struct place *place,
@@ -647,6 +672,14 @@ int coord_merge_in(struct coord *c, uint32_t partition, const struct position *p
 /* Likewise, but with `own` instead of what the vnode holds, and without storing anything. */
 int coord_merge_with(struct coord *c, struct slice own, const struct slice *expected,
                      struct slice incoming, struct merged *out);
+/* The steps of a MERGE around the merge itself. The third queues the answer, and after an error the fourth gives it. */
+int coord_admit_merge(struct coord *c, const struct asker *asker, const struct place *place,
+                      const struct msg_MERGE *m);
+int coord_keep_hint(struct coord *c, uint32_t partition, const struct position *pos,
+                    struct slice target);
+int coord_confirm_merge(struct coord *c, const struct asker *asker, const struct place *place,
+                        const struct msg_MERGE *m, bool is_news);
+void coord_answer_merge(struct coord *c, const struct asker *asker, uint32_t repair, int status);
 void coord_serve_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m);
 void coord_serve_read(struct coord *c, const struct asker *asker, const struct msg_READ *m);
 

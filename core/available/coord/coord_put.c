@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/available/coord/coord_cold.h"
 #include "core/available/coord/coord_degraded.h"
 #include "core/available/coord/coord_event.h"
@@ -14,6 +15,7 @@
 #include "core/available/coord/coord_update.h"
 #include "core/available/object/mergeable.h"
 #include "core/available/object/object_backup.h"
+#include "core/available/object/object_batch.h"
 
 /* What make() has decided, unless it has returned an error or a wait_reason. */
 enum outcome {
@@ -24,7 +26,7 @@ enum outcome {
 
 /* A write on its way from the message to the store. */
 struct job {
-    const struct asker *asker;
+    const struct asker *asker; /* NULL for a row of a batch */
     const struct place *place;
     const struct msg_PUT *put;
     struct object_write write;
@@ -48,7 +50,8 @@ static void answer(struct coord *c, const struct job *job, int status)
         reply.object = job->old;
     if (status == 0)
         reply.context = job->context;
-    coord_answer_put(c, job->asker, &reply);
+    if (job->asker != NULL)
+        coord_answer_put(c, job->asker, &reply);
 }
 
 /* ---- What to write. */
@@ -98,6 +101,7 @@ static bool plan(struct coord *c, struct job *job)
         return false;
     switch ((enum put_op)put->op) {
     case PUT_UPDATE:
+    case PUT_BATCH:
         break;
     case PUT_SET:
         if ((put->flags & PUT_KEEP_TTL) != 0)
@@ -314,6 +318,8 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
         return -ERR_STALE;
     job->was_mergeable = object_is_mergeable(&c->mine);
     job->is_paged = object_mergeable_is_paged(&c->mine);
+    if (job->is_paged && job->asker == NULL)
+        return -ERR_LIMIT;
     if (put->op == PUT_RESTORE)
         return make_restored(c, job);
     if (put->op > PUT_UPDATE || (put->op == PUT_UPDATE && put->flags & PUT_HAS_CONTEXT))
@@ -476,6 +482,10 @@ __attribute__((always_inline)) static inline void replicate(struct coord *c, con
 
     setup.awaits_all = awaits_all(job);
     setup.deadline_us = coord_deadline(c, put->timeout_ms);
+    if (r->is_batch) { /* a replica that fell behind would get a hint for each row */
+        setup.awaits_all = true;
+        setup.linger_us = max_u64(setup.linger_us, (setup.deadline_us - c->now_us) / 2);
+    }
     if (job->is_paged)
         setup.deadline_us = coord_large_extend_quorum(c, job->asker, setup.deadline_us);
     r->asker = *job->asker;
@@ -555,6 +565,8 @@ static int check_vnode(struct coord *c, const struct place *place, const struct 
 int coord_put_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_PUT *put)
 {
+    if (put->op == PUT_BATCH)
+        return coord_batch_put(c, asker, place, put);
     if ((put->flags & PUT_READ_FIRST) == 0) {
         bool waits = c->cold.ordered > 0 && coord_cold_has_write(c, &place->pos);
         int rc = waits ? WAIT_EARLIER_WRITE : coord_put_after_read(c, asker, place, put, 0, true);
@@ -575,6 +587,18 @@ static int keep_remote_hints(struct coord *c, const struct job *job)
         return 0;
     return coord_remote_keep_hints(c, p->partition, &p->pos, buf_len(c->scratch_a),
                                    job->write.tombstone);
+}
+
+static inline int store_write(struct coord *c, const struct job *job, uint64_t *lsn)
+{
+    const struct place *p = job->place;
+    int rc = coord_receipt_keep(c, p->partition, &p->pos, c->has_remote_sites);
+
+    if (rc == 0 && c->has_remote_sites)
+        rc = keep_remote_hints(c, job);
+    return rc != 0 ? rc
+                   : c->host.store(c->host.arg, p->partition, &p->pos, buf_slice(c->scratch_a),
+                                   job->write.tombstone, lsn);
 }
 
 static int carry_out(struct coord *c, struct job *job, struct coord_update *update)
@@ -612,13 +636,7 @@ static int carry_out(struct coord *c, struct job *job, struct coord_update *upda
         ack.context = hold_keep(&c->holds, job->context);
         if ((put->flags & PUT_RETURN_OLD) != 0)
             ack.old = hold_keep(&c->holds, job->old);
-        rc = coord_receipt_keep(c, place->partition, &place->pos, c->has_remote_sites);
-    }
-    if (rc == 0 && c->has_remote_sites)
-        rc = keep_remote_hints(c, job);
-    if (rc == 0) {
-        rc = c->host.store(c->host.arg, place->partition, &place->pos, buf_slice(c->scratch_a),
-                           job->write.tombstone, &ack.lsn);
+        rc = store_write(c, job, &ack.lsn);
     }
     if (rc != 0) {
         hold_drop(&c->holds, &ack.context);
@@ -663,6 +681,56 @@ int coord_put_after_read(struct coord *c, const struct asker *asker, const struc
     return rc;
 }
 
+int coord_put_locally(struct coord *c, const struct place *place, const struct msg_PUT *put)
+{
+    struct job job = {.place = place, .put = put, .heard_primary = true};
+    struct coord_update update;
+    uint64_t lsn = 0;
+    int rc = check_vnode(c, place, put);
+
+    rc = rc != 0 ? rc : make(c, &job, &update);
+    if (rc == 0 && job.outcome != OUTCOME_STORE)
+        rc = -ERR_NOTFOUND;
+    if (rc == 0 && large_has_updates(c->large))
+        rc = large_admit(c->large, &place->pos, &c->mine, buf_slice(c->scratch_a));
+    if (rc == 0 && (rc = store_write(c, &job, &lsn)) == 0) {
+        c->last_lsn = max_u64(c->last_lsn, lsn);
+        coord_count(c, COORD_PUT, 1);
+    }
+    if (job.update != NULL)
+        coord_update_free(job.update);
+    return rc;
+}
+
+static void take_rows(struct coord *c, struct request *r, struct buf *rows)
+{
+    r->is_batch = true;
+    r->u.rows = *rows;
+    c->batch_bytes += buf_len(rows);
+    *rows = (struct buf){0};
+}
+
+int coord_put_replicate_batch(struct coord *c, const struct asker *asker, const struct place *place,
+                              const struct msg_PUT *put, struct buf *rows, struct slice written,
+                              bool is_uncovered)
+{
+    struct job job = {.asker = asker,
+                      .place = place,
+                      .put = put,
+                      .context = written,
+                      .flags = PUT_APPLIED | (is_uncovered ? PUT_UNCOVERED : 0),
+                      .acks = is_synced(place, put) ? &c->syncs : &c->acks};
+
+    if (acks_full(job.acks) || c->table.first_free == COORD_NOWHERE || !has_room(c, &job, false))
+        return -ERR_BUSY;
+    struct ack ack = {.context = hold_keep(&c->holds, written), .old = hold_nothing()};
+    struct request *r = table_take(&c->table, REQUEST_PUT);
+
+    take_rows(c, r, rows);
+    replicate(c, &job, r, &ack);
+    return 0;
+}
+
 void coord_put_replicate(struct coord *c, const struct asker *asker, const struct place *place,
                          struct slice key, struct slice object, struct dot dot)
 {
@@ -687,8 +755,11 @@ int coord_put_repeat(struct coord *c, struct request *r, const struct place *pla
     struct acks *acks = r->synced ? &c->syncs : &c->acks;
     struct msg_PUT put = {.w = r->asked.replicas, .pw = r->asked.primaries, .dw = r->asked.synced};
 
+    struct buf rows = {0};
+
     if (acks_full(acks) || c->table.first_free == COORD_NOWHERE ||
-        hold_blocks(key.len) > c->holds.free)
+        hold_blocks(key.len) > c->holds.free ||
+        (r->is_batch && buf_append(&rows, buf_head(&r->u.rows), buf_len(&r->u.rows)) != 0))
         return -ERR_BUSY;
     struct request *next = table_take(&c->table, REQUEST_PUT);
     struct put_setup setup = plan_quorum(c, place, &put, next);
@@ -708,6 +779,10 @@ int coord_put_repeat(struct coord *c, struct request *r, const struct place *pla
     next->context = r->context;
     next->old = r->old;
     r->written = r->context = r->old = hold_nothing();
+    if (r->is_batch) { /* the acknowledgements in a moving partition are no read quorum */
+        next->flags |= object_batch_deletes(buf_slice(&rows)) ? PUT_UNCOVERED : 0;
+        take_rows(c, next, &rows);
+    }
     put_init(&next->u.put, &setup);
     coord_put_event(c, next, (struct put_event){.kind = PUT_ON_START});
     for (uint8_t i = 0; COORD_BUG(REPEAT_COUNTS_REFUSALS) && i < r->u.put.setup.primaries; i++)
@@ -775,14 +850,15 @@ static int send_object(struct coord *c, struct request *r, const struct put_acti
         m.u.MERGE.flags |= MERGE_SPARE;
     if (!c->host.reachable(c->host.arg, r->member[a->target], r->worker[a->target]))
         return -ERR_UNAVAILABLE;
-    int rc = have_object(c, r);
+    int rc = r->is_batch ? 0 : have_object(c, r);
 
     if (rc == -ERR_COLD)
         return coord_cold_action(c, r, &(struct cold){.kind = COLD_PUT_SEND, .target = a->target},
                                  r->deadline_us);
     if (rc != 0)
         return -ERR_CORRUPT;
-    m.u.MERGE.object = c->object;
+    m.u.MERGE.object = r->is_batch ? buf_slice(&r->u.rows) : c->object;
+    m.u.MERGE.flags |= r->is_batch ? MERGE_BATCH : 0;
     if (a->primary != PUT_NOBODY) {
         m.u.MERGE.hint = slice_of(c->view->members[r->member[a->primary]].id.b, NODE_ID_BYTES);
         m.u.MERGE.repair = r->u.put.pulling >> a->target & 1; /* as for a blocking read repair */
@@ -802,17 +878,31 @@ void coord_put_resume_send(struct coord *c, struct request *r, uint8_t target)
         coord_put_event(c, r, (struct put_event){.kind = PUT_ON_FAIL, .target = target});
 }
 
-void coord_put_keep_hint(struct coord *c, struct request *r, uint8_t primary)
+static void keep_hint(struct coord *c, const struct request *r, uint8_t primary,
+                      const struct position *pos)
 {
     uint64_t lsn;
     int rc = c->host.hint_add(c->host.arg, r->partition, &c->view->members[r->member[primary]].id,
-                              &r->pos, &lsn);
+                              pos, &lsn);
 
     if (rc == 0 && lsn > c->last_lsn)
         c->last_lsn = lsn;
     coord_count(c, rc == 0 ? COORD_HINT : COORD_HINT_FAILED, 1);
     if (c->object_loaded)
         c->object_of = 0;
+}
+
+void coord_put_keep_hint(struct coord *c, struct request *r, uint8_t primary)
+{
+    struct row_batch rows;
+
+    if (!r->is_batch) {
+        keep_hint(c, r, primary, &r->pos);
+        return;
+    }
+    ASSERT(object_batch_open(buf_slice(&r->u.rows), &(struct object_batch_head){0}, &rows) == 0);
+    for (struct object_row row; object_batch_next(&rows, &row);)
+        keep_hint(c, r, primary, &row.pos);
 }
 
 static void tell(struct coord *c, struct request *r, const struct put_action *a)

@@ -220,7 +220,7 @@ int coord_merge_with(struct coord *c, struct slice own, const struct slice *expe
 /* What is not a client's write may be old enough to have been deleted and purged here. */
 #define MAY_BE_DEAD (MERGE_REPAIR | MERGE_HANDOFF | MERGE_SHIPPED | MERGE_RELAYED)
 
-static void answer_merge(struct coord *c, const struct asker *asker, uint32_t repair, int status)
+void coord_answer_merge(struct coord *c, const struct asker *asker, uint32_t repair, int status)
 {
     if (asker->id != 0)
         coord_tell(
@@ -230,8 +230,8 @@ static void answer_merge(struct coord *c, const struct asker *asker, uint32_t re
                 .u.MERGED = {.request = asker->id, .status = (uint32_t)-status, .repair = repair}});
 }
 
-static int keep_hint(struct coord *c, uint32_t partition, const struct position *pos,
-                     struct slice target)
+int coord_keep_hint(struct coord *c, uint32_t partition, const struct position *pos,
+                    struct slice target)
 {
     struct node_id id;
     uint64_t lsn;
@@ -259,14 +259,54 @@ static int refuse_merge(struct coord *c, const struct asker *asker, const struct
     return -ERR_STALE;
 }
 
+static struct acks *acks_for(struct coord *c, const struct msg_MERGE *m)
+{
+    return (m->flags & MERGE_SYNCED) != 0 ? &c->syncs : &c->acks;
+}
+
+int coord_admit_merge(struct coord *c, const struct asker *asker, const struct place *place,
+                      const struct msg_MERGE *m)
+{
+    uint64_t horizon_ms;
+    int rc;
+
+    /* What cannot be answered is not stored either: the coordinator will try again or elsewhere. */
+    if (acks_full(acks_for(c, m)))
+        return -ERR_BUSY;
+    if (asker->relay && (rc = coord_remote_admit(c, place)) != 0)
+        return rc;
+    if (m->hint.len == 0 && coord_is_outsider(c, place, m->epoch))
+        return refuse_merge(c, asker, place, m);
+    if (coord_standing(c, place->partition, &horizon_ms) == STANDING_AWAY)
+        return -ERR_NOTWHOLE;
+    return 0;
+}
+
+int coord_confirm_merge(struct coord *c, const struct asker *asker, const struct place *place,
+                        const struct msg_MERGE *m, bool is_news)
+{
+    if (asker->id == 0)
+        return 0;
+    if (coord_fence_write(c, place, m) != 0)
+        return refuse_merge(c, asker, place, m);
+    /* An object that was there already may still be on its way to the disk. */
+    struct ack ack = {.kind = ACK_MERGE, .asker = *asker, .lsn = c->last_lsn, .repair = m->repair};
+
+    ack.context = ack.old = hold_nothing();
+    if (COORD_BUG(MERGED_BEFORE_DURABLE) || (COORD_BUG(KNOWN_IS_DURABLE) && !is_news)) {
+        coord_answer_merge(c, asker, m->repair, 0);
+        return 0;
+    }
+    ack_push(c, acks_for(c, m), &ack);
+    return 0;
+}
+
 /* Merge and queue the answer for when it is durable. */
 static int merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m)
 {
     struct place place;
     struct slice key;
     struct merged merged;
-    uint64_t horizon_ms;
-    struct acks *acks = (m->flags & MERGE_SYNCED) != 0 ? &c->syncs : &c->acks;
     int rc = object_peek_key(m->object, &key);
 
     if (rc != 0)
@@ -277,15 +317,8 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         coord_count(c, COORD_WRONG_WORKER, 1);
         return -ERR_STALE;
     }
-    /* What cannot be answered is not stored either: the coordinator will try again or elsewhere. */
-    if (acks_full(acks))
-        return -ERR_BUSY;
-    if (asker->relay && (rc = coord_remote_admit(c, &place)) != 0)
+    if ((rc = coord_admit_merge(c, asker, &place, m)) != 0)
         return rc;
-    if (m->hint.len == 0 && coord_is_outsider(c, &place, m->epoch))
-        return refuse_merge(c, asker, &place, m);
-    if (coord_standing(c, place.partition, &horizon_ms) == STANDING_AWAY)
-        return -ERR_NOTWHOLE;
     rc = merge_in(c, place.partition, &place.pos, NULL, m->object, (m->flags & MAY_BE_DEAD) != 0,
                   asker->relay ? NULL : asker, &merged);
     /* A blocking read repair needs the copy at any size. */
@@ -306,25 +339,12 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
         return 0;
     }
     if (rc == 0)
-        rc = keep_hint(c, place.partition, &place.pos, m->hint);
+        rc = coord_keep_hint(c, place.partition, &place.pos, m->hint);
     if (rc != 0)
         return rc;
     coord_count(c, COORD_MERGE, 1);
     coord_count(c, COORD_MERGE_NEWS, merged.news);
-    if (asker->id == 0)
-        return 0;
-    if (coord_fence_write(c, &place, m) != 0)
-        return refuse_merge(c, asker, &place, m);
-    /* An object that was there already may still be on its way to the disk. */
-    struct ack ack = {.kind = ACK_MERGE, .asker = *asker, .lsn = c->last_lsn, .repair = m->repair};
-
-    ack.context = ack.old = hold_nothing();
-    if (COORD_BUG(MERGED_BEFORE_DURABLE) || (COORD_BUG(KNOWN_IS_DURABLE) && !merged.news)) {
-        answer_merge(c, asker, m->repair, 0);
-        return 0;
-    }
-    ack_push(c, acks, &ack);
-    return 0;
+    return coord_confirm_merge(c, asker, &place, m, merged.news);
 }
 
 /* A node of protocol 9 may send a delta in place of the object of a MERGE. Its first byte is one that no object has as its format.
@@ -335,14 +355,16 @@ static int merge(struct coord *c, const struct asker *asker, const struct msg_ME
 void coord_serve_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m)
 {
     bool is_delta = m->object.len > 0 && m->object.data[0] == MERGE_DELTA_FORMAT;
-    int rc = is_delta ? MERGE_LACKS_BASE : merge(c, asker, m);
+    int rc = m->flags & MERGE_BATCH && !asker->relay ? coord_batch_merge(c, asker, m)
+             : is_delta                              ? MERGE_LACKS_BASE
+                                                     : merge(c, asker, m);
 
     if (wait_is_needed(rc) && (rc = coord_cold_merge(c, rc, asker, m)) == 0)
         return;
     if (m->epoch != 0 && c->view != NULL && m->epoch != c->view->epoch)
         coord_count(c, COORD_STALE_EPOCH, 1);
     if (rc != 0)
-        answer_merge(c, asker, m->repair, rc);
+        coord_answer_merge(c, asker, m->repair, rc);
 }
 
 /* ---- READ */

@@ -6,10 +6,12 @@
 #include "core/available/coord/coord_cold.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/large/large.h"
+#include "core/available/object/object_batch.h"
 
 static bool depends_on_old(const struct msg_PUT *put)
 {
-    return put->op == PUT_EXPIRE || (put->op == PUT_UPDATE && !COORD_BUG(CONDITION_UNORDERED)) ||
+    return put->op == PUT_EXPIRE || (put->op == PUT_BATCH && object_batch_deletes(put->value)) ||
+           (put->op == PUT_UPDATE && !COORD_BUG(CONDITION_UNORDERED)) ||
            (put->flags & (PUT_KEEP_TTL | PUT_RETURN_OLD)) != 0 ||
            (put->op == PUT_DELETE && (put->flags & PUT_HAS_CONTEXT) == 0);
 }

@@ -76,6 +76,7 @@ struct request *table_take(struct table *t, enum request_kind kind)
     table_renew_id(r);
     r->kind = (uint8_t)kind;
     r->flags = 0;
+    r->is_batch = false;
     r->local_lsn = 0;
     r->due_us = UINT64_MAX;
     r->key = r->context = r->old = hold_nothing();

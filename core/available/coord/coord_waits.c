@@ -35,6 +35,9 @@ static void count_request(const struct coord *c, const struct request *r, struct
     case REQUEST_COLD:
         waits->on[cause_of(r)]++;
         break;
+    case REQUEST_BATCH:
+        waits->on[WAIT_ON_QUEUE]++;
+        break;
     case REQUEST_FREE:
         break;
     }

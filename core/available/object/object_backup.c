@@ -8,9 +8,6 @@
 #include "core/available/object/object_codec.h"
 #include "core/available/object/object_mergeable.h"
 
-/* The ID in the dots of part 0. Vnode IDs are random 64-bit numbers. */
-#define RESTORE_ID UINT64_C(0x726573746f726500)
-
 int object_backup_add(struct buf *out, const struct object_backup_sibling *s)
 {
     uint8_t head[1 + 2 * VARINT_MAX] = {(uint8_t)s->kind};
@@ -74,7 +71,7 @@ static int add_plain(const struct object *o, uint64_t now_ms, struct buf *out, s
 /* Earlier releases cannot read the cells of ZADD GT and LT, so a state with any is saved with its resulting scores. */
 static int encode_without_score_rules(struct mergeable *state, struct buf *out)
 {
-    struct mergeable plain = {.write = {.dot = {RESTORE_ID, 1}, .time = 1}};
+    struct mergeable plain = {.write = {.dot = {OBJECT_BACKUP_ID, 1}, .time = 1}};
     bool has_rule = false;
 
     for (uint32_t i = 0; i < state->cell_count; i++)
@@ -217,7 +214,7 @@ static int restore_collection(const struct object *old, struct slice saved, stru
 int object_backup_restore(const struct object *old, uint32_t part, struct slice siblings,
                           uint64_t time, struct buf *out, struct dot *last)
 {
-    uint64_t id = RESTORE_ID + part, highest = causal_highest(&old->causal, id);
+    uint64_t id = OBJECT_BACKUP_ID + part, highest = causal_highest(&old->causal, id);
     struct object_backup_sibling parsed;
     struct slice rest = siblings;
     struct causal context, restored;

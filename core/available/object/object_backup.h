@@ -46,6 +46,19 @@ int object_backup_encode_state(const struct object *o, struct mergeable *state, 
 /* Siblings that do not fit into one command are restored in several parts, in order. */
 #define OBJECT_BACKUP_PARTS 32u
 
+/* The ID in the dots of part 0. Vnode IDs are random 64-bit numbers. */
+#define OBJECT_BACKUP_ID UINT64_C(0x726573746f726500)
+
+/* The timestamp of the object's last restore, or 0 unless its context holds nothing else. */
+static inline uint64_t object_backup_last_time(const struct object *o)
+{
+    const struct causal *c = &o->causal;
+
+    return c->vector_count == 1 && c->cloud_count == 0 && c->vector[0].vnode == OBJECT_BACKUP_ID
+               ? c->vector[0].n
+               : 0;
+}
+
 /* Append `old` with one part of a key's siblings. Part 0 supersedes everything in `old`.
  *
  * The dots do not belong to a vnode. Each part has a fixed ID, and the counter is the sibling's timestamp,

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/available/coord/coord_event.h"
+#include "store/append.h"
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
 #include "store/pages.h"
@@ -22,6 +23,7 @@
 
 #define KEY_TEXT   64
 #define PILING_US  60000000u
+#define APPEND_MIN (16u << 10) /* a smaller batch is not worth the syncs of a commit */
 #define DEAD_BYTES (64u << 20) /* of values dropped as dead that are kept in one run */
 
 static int host_send(void *arg, uint16_t member, uint16_t worker, const struct msg *m)
@@ -111,6 +113,28 @@ static int host_store(void *arg, uint32_t partition, const struct position *pos,
     int rc = open_vnode(w, partition, true);
 
     return rc != 0 ? rc : store_put(w->store, partition, pos, object, shrinks, lsn);
+}
+
+/* A callback of the store has room only for the token. */
+static struct worker *appender;
+
+static void on_appended(void *token, const struct store_appended *result)
+{
+    (void)result;
+    on_fetched(appender, (uintptr_t)token);
+}
+
+static int host_append(void *arg, uint32_t partition, struct slice batch, uint64_t expected_rows,
+                       uint64_t token)
+{
+    _Static_assert(sizeof(void *) >= sizeof token, "a pointer holds a token");
+    appender = arg;
+    store_append_set_time(appender->store, appender->engine.wall_ms);
+    int rc = batch.len >= APPEND_MIN ? open_vnode(appender, partition, true) : -ERR_LIMIT;
+
+    return rc != 0 ? rc
+                   : store_append(appender->store, partition, batch, expected_rows, on_appended,
+                                  (void *)(uintptr_t)token);
 }
 
 static bool host_has_room(void *arg, uint32_t partition)
@@ -341,6 +365,7 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .load_summary = host_load_summary,
         .fetch = host_fetch,
         .store = host_store,
+        .append = host_append,
         .has_room = host_has_room,
         .next_dot = host_next_dot,
         .witness_dot = host_witness_dot,

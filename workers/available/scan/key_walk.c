@@ -4,6 +4,8 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/available/coord/coord_batch.h"
+#include "core/protocol.h"
 #include "workers/available/order/call_key.h"
 #include "workers/available/scan/key_count.h"
 #include "workers/available/scan/key_merge.h"
@@ -17,11 +19,13 @@
 #define MOST_STEPS   512u            /* of a resumable walk that finds nothing */
 #define MOST_PATTERN (2 * LIMIT_KEY) /* each byte of a key may stand behind a backslash */
 #define MOST_BYTES   ((size_t)64 << 20)
-#define READS        16 /* of a lane, at once */
+#define BATCH_ROWS   1024u /* after which a lane sends its deletes */
+#define READS        16    /* of a lane, at once */
 
 /* Requests of a lane, as numbers of parts. */
 enum {
     PART_DELETE,
+    PART_BATCH,
     PART_ASK,                              /* and which replica */
     PART_READ = PART_ASK + LIMIT_REPLICAS, /* and which of lane->reads */
     PART_COUNT = PART_READ + READS         /* and the target of key_count_next() */
@@ -30,7 +34,8 @@ enum {
 enum phase {
     RESTING, /* between two steps; reads and deletes may be waited for */
     ASKING,  /* replicas for their keys */
-    TELLING  /* these keys are being passed on */
+    TELLING, /* these keys are being passed on */
+    DELETING /* a batch has been sent */
 };
 
 /* One partition that is being walked. */
@@ -47,6 +52,11 @@ struct lane {
     uint32_t read;
     struct slice reads[READS]; /* keys that are being read; they lie in `told` */
     struct key_merge told;
+    /* Deletes are collected in `batch`, and sent together. Those that the reply does not confirm are then sent one by one. */
+    struct buf batch, confirmed;
+    struct object_batch_writer writer;
+    struct row_batch sent; /* the rows that are still to be checked */
+    uint32_t checked;
 };
 
 struct key_walk {
@@ -127,7 +137,7 @@ bool key_walk_complete(struct pending *p)
     const struct key_walk *walk = walk_of(p);
 
     for (int i = 0; i < LANES; i++)
-        if (walk->lane[i].open)
+        if (walk->lane[i].open || buf_len(&walk->lane[i].batch) > 0)
             return false;
     return walk->claims == 0;
 }
@@ -206,11 +216,16 @@ static uint8_t next_replica(const struct engine *e, const struct lane *lane)
     return (uint8_t)__builtin_ctz(~lane->asked);
 }
 
+static bool has_batches(const struct engine *e)
+{
+    return e->protocol >= PROTOCOL_ROW_BATCHES;
+}
+
 static int ask(struct pending *p, struct key_walk *walk, struct lane *lane, uint8_t replica)
 {
     struct engine *e = engine_of(p);
     uint32_t rows = walk->setup.resumable && walk->setup.rows < MOST_ROWS ? walk->setup.rows
-                    : p->write                                            ? STEP_ROWS
+                    : p->write && !has_batches(e)                         ? STEP_ROWS
                                                                           : MOST_ROWS;
     struct engine_scan scan = {.partition = lane->partition,
                                .replica = replica,
@@ -388,6 +403,88 @@ static void begin_telling(struct key_walk *walk, struct lane *lane)
     walk->setup.rows -= rows < walk->setup.rows ? rows : walk->setup.rows;
 }
 
+/* --- deletes --- */
+
+static int send_delete(struct pending *p, struct key_walk *walk, struct lane *lane,
+                       struct slice key, const struct buf *batch)
+{
+    struct engine *e = engine_of(p);
+    struct msg_PUT put = {.key = key, .op = PUT_DELETE, .flags = PUT_IF_EXISTS};
+
+    if (!pending_room(&p->conn->clients->pending))
+        return -ERR_BUSY;
+    if (batch != NULL) {
+        put.op = PUT_BATCH;
+        put.value = buf_slice(batch);
+    }
+    uint64_t token = begin(p, walk, lane, batch != NULL ? PART_BATCH : PART_DELETE);
+    int rc = coord_put(e->coord, token, &put, e->now_us, e->wall_ms);
+
+    if (rc != 0)
+        take_back(p, lane, token);
+    if (rc != 0 && rc != -ERR_BUSY)
+        fail(p, rc);
+    return rc;
+}
+
+bool key_walk_delete(struct pending *p, struct key_walk *walk, struct slice key)
+{
+    struct lane *lane = walk->current;
+    struct object_row row = {.pos = position_of(key), .key = key};
+
+    if (has_batches(engine_of(p)) && key.len <= OBJECT_BATCH_KEY_MAX) {
+        if (buf_len(&lane->batch) == 0)
+            object_batch_begin(&lane->writer, &lane->batch, (struct object_batch_head){0});
+        if (object_batch_add(&lane->writer, &row))
+            return true;
+    }
+    if (send_delete(p, walk, lane, key, NULL) != 0)
+        hold(lane, key);
+    return true;
+}
+
+static bool is_batch_due(const struct lane *lane)
+{
+    return buf_len(&lane->batch) > 0 && (!lane->open || lane->writer.batch.rows >= BATCH_ROWS);
+}
+
+/* A batch that finds no room confirms nothing. */
+static void send_batch(struct pending *p, struct key_walk *walk, struct lane *lane)
+{
+    struct object_row first;
+
+    if (row_batch_end(&lane->writer.batch) != 0 ||
+        object_batch_open(buf_slice(&lane->batch), &(struct object_batch_head){0}, &lane->sent) !=
+            0) {
+        fail(p, -ERR_NOMEM);
+        return;
+    }
+    struct row_batch rows = lane->sent;
+
+    ASSERT(object_batch_next(&rows, &first));
+    lane->phase = DELETING;
+    lane->checked = 0;
+    buf_clear(&lane->confirmed);
+    send_delete(p, walk, lane, first.key, &lane->batch);
+}
+
+/* Another scan is no substitute: it may miss a key whose tombstone is on too few replicas. False if there is no room. */
+static bool delete_unconfirmed(struct pending *p, struct key_walk *walk, struct lane *lane)
+{
+    struct slice confirmed = buf_slice(&lane->confirmed);
+    struct object_row row;
+
+    for (struct row_batch next = lane->sent; object_batch_next(&next, &row); lane->sent = next) {
+        if (!coord_batch_confirms(confirmed, lane->checked) &&
+            (lane->waits >= STEP_ROWS || send_delete(p, walk, lane, row.key, NULL) != 0))
+            return false;
+        lane->checked++;
+    }
+    buf_clear(&lane->batch);
+    lane->phase = RESTING;
+    return true;
+}
+
 static void go_on(struct pending *p, struct key_walk *walk, struct lane *lane)
 {
     while (!p->failed && !walk->stopped) {
@@ -399,6 +496,11 @@ static void go_on(struct pending *p, struct key_walk *walk, struct lane *lane)
             return;
         } else if (lane->phase == TELLING) {
             tell(p, walk, lane);
+        } else if (lane->phase == DELETING) {
+            if (!delete_unconfirmed(p, walk, lane))
+                return;
+        } else if (is_batch_due(lane)) {
+            send_batch(p, walk, lane);
         } else {
             if (enough(p, walk) || !(lane->open || claim(p, walk, lane)))
                 return;
@@ -468,6 +570,12 @@ static void walk_answer(struct pending *p, uint32_t part, const struct coord_rep
     lane->waits--;
     if (what == PART_DELETE) {
         call_part_failed(p, answer);
+    } else if (what == PART_BATCH) {
+        struct slice confirmed = coord_batch_confirmed(answer);
+
+        if (answer->status == -ERR_UNKNOWN) /* it could delete a write that follows the reply */
+            call_part_failed(p, answer);
+        buf_append(&lane->confirmed, confirmed.data, confirmed.len);
     } else if (what >= PART_COUNT) {
         key_count_add(walk->count, engine_of(p), what - PART_COUNT, answer);
     } else if (what >= PART_READ) {
@@ -485,35 +593,17 @@ static void walk_answer(struct pending *p, uint32_t part, const struct coord_rep
     p->waiting--;
 }
 
-bool key_walk_delete(struct pending *p, struct key_walk *walk, struct slice key)
-{
-    struct engine *e = engine_of(p);
-    struct lane *lane = walk->current;
-    struct msg_PUT put = {.key = key, .op = PUT_DELETE, .flags = PUT_IF_EXISTS};
-    int rc = -ERR_BUSY;
-
-    if (pending_room(&p->conn->clients->pending)) {
-        uint64_t token = begin(p, walk, lane, PART_DELETE);
-
-        rc = coord_put(e->coord, token, &put, e->now_us, e->wall_ms);
-        if (rc != 0)
-            take_back(p, lane, token);
-    }
-    if (rc == -ERR_BUSY)
-        hold(lane, key);
-    else if (rc != 0)
-        fail(p, rc);
-    return true;
-}
-
 static void drop(struct pending *p)
 {
     struct key_walk *walk = walk_of(p);
 
     walk->walkers->lanes -= walk->setup.lanes;
     free(walk->count);
-    for (int i = 0; i < LANES; i++)
+    for (int i = 0; i < LANES; i++) {
         key_merge_free(&walk->lane[i].told);
+        buf_free(&walk->lane[i].batch);
+        buf_free(&walk->lane[i].confirmed);
+    }
 }
 
 /* --- the beginning --- */

@@ -68,7 +68,7 @@ uint64_t key_walk_most(const struct key_walk *walk);
 /* In finish: has `each` ended it? */
 bool key_walk_stopped(struct pending *p);
 
-/* In `each`: delete this key. The walk waits for it, and the reply is an error if it fails. */
+/* In `each`: delete this key, in a batch with others if it can. The walk waits for it, and the reply is an error if it fails. */
 bool key_walk_delete(struct pending *p, struct key_walk *walk, struct slice key);
 
 #endif
