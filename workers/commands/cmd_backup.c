@@ -1,6 +1,7 @@
 /* CW.BACKUP and CW.RESTORE: the server's side of `clockwise backup` and `clockwise restore`. Runs in workers.
  * docs/internals/backup-format.md lists the subcommands and their replies. */
 #include "base/err.h"
+#include "core/available/coord/coord_batch.h"
 #include "core/available/object/backup_filter.h"
 #include "core/available/object/change_report.h"
 #include "core/available/object/object_backup.h"
@@ -423,6 +424,28 @@ static enum call_result put_siblings(struct call *call)
     return result;
 }
 
+static void answer_batch(struct pending *p, uint32_t part, const struct coord_reply *answer,
+                         struct resp_out *out)
+{
+    (void)part;
+    if (answer->status == -ERR_INVAL)
+        call_fail(p, out, "ERR the batch is damaged, and nothing of it was stored");
+    else
+        resp_bulk(out, coord_batch_confirmed(answer));
+}
+
+/* BATCH key batch (core/available/coord/coord_batch.h) */
+static enum call_result put_batch(struct call *call)
+{
+    struct msg_PUT put = {.key = call->argv[2], .value = call->argv[3], .op = PUT_BATCH};
+
+    if (call->engine->protocol < PROTOCOL_ROW_BATCHES)
+        return call_error(call, "ERR a batch needs all nodes to be upgraded");
+    if (!object_batch_deletes(put.value) && call->engine->conf.timeout_ms < COORD_BATCH_TIMEOUT_MS)
+        put.timeout_ms = COORD_BATCH_TIMEOUT_MS;
+    return call_put(call, &put, answer_batch, 0, 0);
+}
+
 /* Run the arguments from `first` on as a write of one mergeable key, with the properties of `command`. */
 static enum call_result write_as(struct call *call, uint32_t first, const struct command *command)
 {
@@ -490,6 +513,8 @@ enum call_result cmd_cw_restore(struct call *call)
         return CALL_DONE;
     if (call->argc >= 6 && call->argc % 2 == 0 && call_is(call, 1, "put"))
         return put_siblings(call);
+    if (call->argc == 4 && call_is(call, 1, "batch"))
+        return put_batch(call);
     if (call->argc == 3 && call_is(call, 1, "get"))
         return call_get(call, &(struct msg_GET){.key = key}, call_value, 0, 0);
     /* Without PUT_IF_EXISTS it also deletes siblings that GET does not show. */

@@ -1,5 +1,7 @@
 /* Restores an available database 0. Writing a key twice has the effect of writing it once
- * (core/available/object/object_backup.h), so a block with a failed write is simply sent again. */
+ * (core/available/object/object_backup.h), so a block with a failed write is simply sent again.
+ *
+ * Deletes and the keys of a full copy go in batches (restore_batch.h). Whatever a batch does not confirm follows key by key. */
 #include "tools/backup/restore/restore.h"
 
 #include "base/clock.h"
@@ -8,7 +10,9 @@
 #include "base/rand.h"
 #include "core/available/object/hlc.h"
 #include "core/available/object/object_backup.h"
+#include "core/protocol.h"
 #include "tools/backup/cluster/key_scan.h"
+#include "tools/backup/restore/restore_batch.h"
 #include "tools/backup/restore/restore_members.h"
 
 #include <poll.h>
@@ -20,8 +24,9 @@
  * part use one lane, which keeps their order. */
 #define LANES 4
 
-/* The small blocks of recovery points are sent together, up to this size. */
-#define BATCH_BYTES ((size_t)64 << 10)
+/* Blocks are read together, up to the first size if they go in batches, and otherwise up to the second. */
+#define BATCH_BYTES  ((size_t)2 << 20)
+#define SINGLE_BYTES ((size_t)64 << 10)
 
 #define PART_BYTES LIMIT_VALUE
 
@@ -35,6 +40,11 @@ static void begin_command(struct pipeline *p, const char *verb, struct slice key
     pipeline_text(p, "CW.RESTORE");
     pipeline_text(p, verb);
     pipeline_word(p, key);
+}
+
+static bool has_batches(const struct job *job)
+{
+    return job->protocol >= PROTOCOL_ROW_BATCHES;
 }
 
 /* The gate. */
@@ -126,6 +136,7 @@ bool restore_objects_exist(struct job *job, bool *exist)
 struct deleter {
     struct job *job;
     struct pipeline node;
+    struct restore_batch batch;
     char error[sizeof((struct job *)NULL)->error]; /* of a delete in this pass */
     bool must_check;
 };
@@ -154,18 +165,57 @@ static bool predates_restore(const struct job *job, const struct object *object)
     return false;
 }
 
+static bool await_deletes(struct deleter *d)
+{
+    while (d->node.pending > 0)
+        if (!await_delete(d))
+            return false;
+    return true;
+}
+
+/* Send the batch, queue a delete for each key that it does not confirm, and begin the next one. */
+static bool delete_batch(struct deleter *d)
+{
+    const struct reply *reply;
+    struct object_row row;
+    struct row_batch rows;
+
+    if (restore_batch_rows(&d->batch) == 0)
+        return true;
+    if (!await_deletes(d))
+        return false;
+    if (!restore_batch_send(&d->batch, &d->node, &rows))
+        return job_fail(d->job, "out of memory");
+    if (!job_read(d->job, &d->node, &reply))
+        return false;
+    for (uint32_t i = 0; object_batch_next(&rows, &row); i++) {
+        if (reply->type == REPLY_STRING && coord_batch_confirms(reply->text, i))
+            d->job->progress.keys++;
+        else
+            begin_command(&d->node, "DEL", row.key, 0);
+    }
+    progress_show(&d->job->progress);
+    restore_batch_begin(&d->batch, d->job, true);
+    return true;
+}
+
 static bool delete_key(void *arg, const struct object *object)
 {
     struct deleter *d = arg;
+    struct slice none = {0};
 
+    if (slice_equal(object->key, slice_str(JOB_MARKER)))
+        return true;
+    /* A delete covers only the versions that have reached this data centre, so another pass must find the key gone. */
+    d->must_check |= d->job->dcs > 1 && predates_restore(d->job, object);
+    if (has_batches(d->job) && object->key.len <= OBJECT_BATCH_KEY_MAX)
+        return restore_batch_add(&d->batch, object->key, none) ||
+               (delete_batch(d) && (restore_batch_add(&d->batch, object->key, none) ||
+                                    job_fail(d->job, "out of memory")));
     while (pipeline_full(&d->node))
         if (!await_delete(d))
             return false;
-    if (slice_equal(object->key, slice_str(JOB_MARKER)))
-        return true;
     begin_command(&d->node, "DEL", object->key, 0);
-    /* A delete covers only the versions that have reached this data centre, so another pass must find the key gone. */
-    d->must_check |= d->job->dcs > 1 && predates_restore(d->job, object);
     return true;
 }
 
@@ -175,13 +225,12 @@ bool restore_objects_delete(struct job *job)
     uint64_t failing_since_us = 0;
     bool ok = job_open(job, &d.node);
 
+    restore_batch_begin(&d.batch, job, true);
     progress_start(&job->progress, "delete", job->quiet);
     for (bool first = true; ok; first = false) {
         d.error[0] = '\0';
         d.must_check = false;
-        ok = key_scan_all(job, delete_key, &d);
-        while (ok && d.node.pending > 0)
-            ok = await_delete(&d);
+        ok = key_scan_all(job, delete_key, &d) && delete_batch(&d) && await_deletes(&d);
         if (!ok || (d.error[0] == '\0' && !d.must_check))
             break;
         if (d.error[0] == '\0' && first)
@@ -198,6 +247,7 @@ bool restore_objects_delete(struct job *job)
     }
     progress_clear(&job->progress);
     pipeline_close(&d.node);
+    restore_batch_free(&d.batch);
     return ok;
 }
 
@@ -208,8 +258,12 @@ struct lane {
     struct archive_stream stream;
     uint32_t next_file;
     bool reading; /* the stream has not ended */
-    struct buf batch;
-    struct slice records; /* the blocks in flight; empty if the lane has no file */
+    struct buf blocks;
+    struct slice records; /* in flight; empty if the lane has no file */
+    struct slice unsent;  /* the rest of the blocks that have been read */
+    struct buf
+        batched; /* a byte for each record in flight: is it in the batch, and has no reply denied it? */
+    bool awaits_batch;
     uint64_t keys;
     bool failed;               /* a write of this block */
     uint64_t failing_since_us; /* other lanes may advance meanwhile */
@@ -218,6 +272,7 @@ struct lane {
 struct loader {
     struct job *job;
     struct lane lanes[LANES];
+    struct restore_batch batch;
     struct restore_members members;
     struct ttl_shift *shift;
     int64_t run;
@@ -252,17 +307,28 @@ static void send_part(struct pipeline *p, struct slice key, int64_t part, struct
     }
 }
 
-static bool send_block(struct loader *l, struct lane *lane)
+static bool shift_ttls(struct loader *l, struct archive_object *object)
+{
+    int rc = ttl_shift_object(l->shift, object);
+
+    return rc == 0 || job_fail(l->job, SUBJECT ": cannot shift a TTL: %s", err_text(rc));
+}
+
+/* Send the records in flight that no batch has written. */
+static bool send_records(struct loader *l, struct lane *lane)
 {
     struct slice rest = lane->records;
+    uint32_t index = 0;
 
     lane->keys = 0;
-    lane->failed = false;
+    lane->failed = lane->awaits_batch = false;
     for (struct archive_object object; archive_take_object(&rest, &object);) {
-        int rc = ttl_shift_object(l->shift, &object);
-
-        if (rc != 0)
-            return job_fail(l->job, SUBJECT ": cannot shift a TTL: %s", err_text(rc));
+        if (coord_batch_confirms(buf_slice(&lane->batched), index++)) {
+            lane->keys++;
+            continue;
+        }
+        if (!shift_ttls(l, &object))
+            return false;
         if (object.type == ARCHIVE_TYPE_MEMBERS) {
             lane->keys += restore_members_send(&l->members, &lane->node, &object);
             continue;
@@ -285,19 +351,110 @@ static bool send_block(struct loader *l, struct lane *lane)
     return true;
 }
 
-/* Read the lane's next blocks, from its next files if the current one has ended. */
+/* A long collection may become a large one. */
+static bool suits_batch(const struct job *job, const struct archive_object *object)
+{
+    return object->type == ARCHIVE_TYPE_SIBLINGS && object->key.len <= OBJECT_BATCH_KEY_MAX &&
+           !is_expired(job, object->body) &&
+           (object->body.data[0] != OBJECT_BACKUP_COLLECTION ||
+            object->body.len < MEMBER_RECORD_BYTES);
+}
+
+/* In a file of changes, a key may have several records, whose order a batch would not keep. */
+static bool uses_batches(const struct job *job, const struct lane *lane)
+{
+    return has_batches(job) && !lane->stream.file.is_change;
+}
+
+/* Take the next records, and put those that can into a batch. The others are sent after it, so none of them may precede a record of the
+ * same key. */
+static bool fill_batch(struct loader *l, struct lane *lane)
+{
+    struct job *job = l->job;
+    struct position highest = {0};
+    struct archive_object object;
+    size_t single_bytes = 0;
+
+    for (struct slice rest = lane->unsent;
+         single_bytes < 4 * SINGLE_BYTES && archive_take_object(&rest, &object);
+         lane->unsent = rest) {
+        struct position pos = position_of(object.key);
+        bool rises = position_compare(&pos, &highest) > 0;
+
+        if (!shift_ttls(l, &object))
+            return false;
+        bool suits = suits_batch(job, &object);
+        uint8_t added = suits && rises && restore_batch_add(&l->batch, object.key, object.body);
+
+        if (suits && !added && buf_len(&lane->batched) > 0)
+            break;
+        if (buf_append(&lane->batched, &added, 1) != 0)
+            return job_fail(job, "out of memory");
+        highest = rises ? pos : highest;
+        single_bytes += added ? 0 : lane->unsent.len - rest.len;
+    }
+    return true;
+}
+
+static bool send_next(struct loader *l, struct lane *lane)
+{
+    struct job *job = l->job;
+    struct row_batch rows;
+
+    lane->records = lane->unsent;
+    buf_clear(&lane->batched);
+    restore_batch_begin(&l->batch, job, false);
+    if (!uses_batches(job, lane))
+        lane->unsent.len = 0;
+    if (!fill_batch(l, lane))
+        return false;
+    lane->records.len -= lane->unsent.len;
+    if (restore_batch_rows(&l->batch) == 0)
+        return send_records(l, lane);
+    if (!restore_batch_send(&l->batch, &lane->node, &rows))
+        return job_fail(job, "out of memory");
+    lane->awaits_batch = true;
+    pipeline_push(&lane->node);
+    return true;
+}
+
+static void note_confirmed(struct lane *lane, struct slice confirmed)
+{
+    uint8_t *batched = buf_head(&lane->batched);
+
+    for (uint32_t i = 0, row = 0; i < buf_len(&lane->batched); i++)
+        batched[i] = batched[i] && coord_batch_confirms(confirmed, row++);
+}
+
+/* A low rate keeps the steps short. */
+static size_t bytes_to_read(const struct job *job, const struct lane *lane)
+{
+    uint64_t share = job->throttle.per_second / LANES / 8;
+
+    return uses_batches(job, lane)
+               ? min_u64(BATCH_BYTES,
+                         job->throttle.per_second == 0 ? BATCH_BYTES : max_u64(share, SINGLE_BYTES))
+               : SINGLE_BYTES;
+}
+
+/* Read the lane's next blocks, from its next files if the current one has ended. Only changes are joined with those of other files. */
 static bool read_block(struct loader *l, struct lane *lane)
 {
     struct archive *a = &l->job->archive;
     struct slice block;
 
-    buf_clear(&lane->batch);
-    while (buf_len(&lane->batch) < BATCH_BYTES && (lane->reading || lane->next_file < a->count)) {
+    buf_clear(&lane->blocks);
+    while (buf_len(&lane->blocks) < bytes_to_read(l->job, lane) &&
+           (lane->reading || lane->next_file < a->count)) {
         if (!lane->reading) {
             const struct archive_file *file = &a->files[lane->next_file++];
 
             if (file->kind != ARCHIVE_OBJECTS || lane != &l->lanes[file->part % LANES])
                 continue;
+            if (buf_len(&lane->blocks) > 0 && !(file->is_change && lane->stream.file.is_change)) {
+                lane->next_file--;
+                break;
+            }
             archive_stream_close(&lane->stream);
             if (!archive_read_begin(&lane->stream, a, file))
                 return false;
@@ -305,14 +462,14 @@ static bool read_block(struct loader *l, struct lane *lane)
         if (!archive_read(&lane->stream, &block))
             return false;
         lane->reading = block.len > 0;
-        if (block.len >= BATCH_BYTES && buf_len(&lane->batch) == 0) {
-            lane->records = block;
+        if (block.len >= bytes_to_read(l->job, lane) && buf_len(&lane->blocks) == 0) {
+            lane->unsent = block;
             return true;
         }
-        if (lane->reading && buf_append(&lane->batch, block.data, block.len) != 0)
+        if (lane->reading && buf_append(&lane->blocks, block.data, block.len) != 0)
             return archive_fail(a, NULL, "out of memory");
     }
-    lane->records = buf_slice(&lane->batch);
+    lane->unsent = buf_slice(&lane->blocks);
     return true;
 }
 
@@ -320,7 +477,8 @@ static bool check_marker(struct loader *l, struct lane *lane)
 {
     int64_t run;
 
-    if (lane->records.len == 0 || clock_mono_us() - l->checked_us < MARKER_EVERY_US)
+    if ((!lane->failed && lane->unsent.len == 0) ||
+        clock_mono_us() - l->checked_us < MARKER_EVERY_US)
         return true;
     if (!read_marker(l->job, &lane->node, &run))
         return false;
@@ -334,20 +492,21 @@ static bool end_block(struct loader *l, struct lane *lane)
 {
     struct job *job = l->job;
 
+    if (lane->awaits_batch)
+        return send_records(l, lane);
     if (lane->failed) {
         job->failing_since_us = lane->failing_since_us;
         if (!job_retry(job, SUBJECT))
             return false;
         lane->failing_since_us = job->failing_since_us;
-    } else {
-        job->progress.keys += lane->keys;
-        job->progress.done = job->progress.bytes += lane->records.len;
-        lane->failing_since_us = 0;
-        job_advance(job, lane->records.len);
-        if (!job_archive_ok(job, read_block(l, lane)))
-            return false;
+        return check_marker(l, lane) && send_records(l, lane);
     }
-    return check_marker(l, lane) && send_block(l, lane);
+    job->progress.keys += lane->keys;
+    job->progress.done = job->progress.bytes += lane->records.len;
+    lane->failing_since_us = 0;
+    job_advance(job, lane->records.len);
+    return (lane->unsent.len > 0 || job_archive_ok(job, read_block(l, lane))) &&
+           check_marker(l, lane) && send_next(l, lane);
 }
 
 /* Take the replies that have come, without waiting. */
@@ -362,6 +521,8 @@ static bool serve_lane(struct loader *l, struct lane *lane)
             return true;
         if (rc != 0)
             return job_lost_connection(l->job, &lane->node);
+        if (lane->awaits_batch)
+            note_confirmed(lane, reply->type == REPLY_STRING ? reply->text : slice_str(""));
         if (reply->type != REPLY_ERROR)
             continue;
         lane->failed = true;
@@ -417,9 +578,11 @@ bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift)
     for (size_t i = 0; i < opened; i++) {
         pipeline_close(nodes[i]);
         archive_stream_close(&l.lanes[i].stream);
-        buf_free(&l.lanes[i].batch);
+        buf_free(&l.lanes[i].blocks);
+        buf_free(&l.lanes[i].batched);
     }
     ok = ok && restore_members_finish(&l.members, job) && confirm_marker(job, run);
     restore_members_free(&l.members);
+    restore_batch_free(&l.batch);
     return ok;
 }
