@@ -105,7 +105,7 @@ OLDER_EXPIRY_WINS 6 : a replica has undone a change of expiry
 EXPIRED_HIDES_NOTHING 6 : an overwritten value is back after its successor has expired
 DROP_FORGETS_EXPIRY 6 : an extended value has survived its DEL
 BATCH_HIDES_SURVIVOR 6 : a value has survived a delete that a batch has confirmed
-BATCH_TRUSTS_APPEND 6 : a batch has confirmed a write of which there are .* durable copies
+BATCH_TRUSTS_APPEND 20 : a batch has confirmed a write of which there are .* durable copies
 BATCH_KEEPS_OLD 6 : a restored key has .* siblings
 READ_FIRST_SKIPPED 6 : returns a deleted value after a restart
 ANY_PRIMARY_COORDINATES 6 : no order of .* concurrent commands on value .* explains their replies
