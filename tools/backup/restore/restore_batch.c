@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "core/available/object/object_backup.h"
 #include "core/available/object/object_summary.h"
+#include "core/protocol.h"
 #include "store/row/summary_prefix.h"
 
 /* The rest is for the contexts that a coordinator adds to the keys that it has already. */
@@ -17,6 +18,7 @@ void restore_batch_begin(struct restore_batch *b, const struct job *job, bool de
     /* A key's siblings take the timestamps up to this one. */
     b->time = deletes ? 0 : now_ms << 16 | LIMIT_SIBLINGS_MERGED;
     b->q_bits = (uint8_t)__builtin_ctz(job->partitions);
+    b->history.trainer = job->protocol >= PROTOCOL_DICTIONARIES ? &b->trainer : NULL;
     buf_clear(&b->bytes);
     object_batch_begin(&b->writer, &b->bytes,
                        (struct object_batch_head){b->time, keys >> b->q_bits});

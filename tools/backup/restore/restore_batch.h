@@ -14,6 +14,7 @@ struct restore_batch {
     struct buf bytes, object, compressed;
     struct object_batch_writer writer;
     struct packed_history history;
+    struct packed_trainer trainer;
 };
 
 void restore_batch_begin(struct restore_batch *b, const struct job *job, bool deletes);
