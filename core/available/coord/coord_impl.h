@@ -1,7 +1,7 @@
 /* The inside of a coordinator, shared by core/available/coord/coord*.c and by nobody else.
  *
  *   coord.c          entry points, routing of requests, messages, time
- *   coord_put.c      writes coordinated here: actions of put.h carried out
+ *   coord_put.c      writes coordinated here; coord_put_actions.c carries out the actions of put.h
  *   coord_get.c      reads coordinated here: actions of get.h carried out
  *   coord_forward.c  requests sent on to another coordinator
  *   coord_rmw.c      writes that depend on the old value, and the read before them
