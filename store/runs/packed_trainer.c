@@ -4,6 +4,9 @@
 #include "base/check.h"
 #include "base/number.h"
 #include "base/stored_value.h"
+#include "base/varint.h"
+
+#include <stdlib.h>
 
 /* A sample serves one purpose, or a dictionary would be tried on its own content. */
 enum { CONTENT, STATISTICS, TEST };
@@ -15,7 +18,10 @@ enum {
     GROWING_TRIALS = 3, /* after each of these, the next one takes four times as many bytes */
     SAVED_SHARE = 8,    /* of the stored bytes, for which a new dictionary is worth its cost */
     WINDOW_BYTES = 1 << 20,
-    CHANGED_SHARE = 4, /* by which a window must exceed the first one after the trial */
+    CHANGED_SHARE = 4,  /* by which a window must exceed the first one after the trial */
+    PHRASE = 8,         /* bytes, */
+    PHRASE_SAMPLES = 2, /* ... which so many other samples must have too */
+    PHRASE_SLOT_BITS = 16,
 };
 
 void packed_trainer_reset(struct packed_trainer *t)
@@ -91,6 +97,61 @@ static size_t measure(const struct packed_trainer *t, struct dictionary d)
     return total;
 }
 
+struct phrases {
+    const uint8_t *content;
+    uint16_t sample;                       /* the number of the one that is being counted */
+    uint16_t slots[1 << PHRASE_SLOT_BITS]; /* 1 + a place of a phrase in the content; 0: free */
+    uint16_t samples[PACKED_SAMPLE_SET_BYTES + 1], last_sample[PACKED_SAMPLE_SET_BYTES + 1];
+};
+
+static uint16_t *find_phrase(struct phrases *p, const uint8_t *phrase)
+{
+    uint16_t i = load_le64(phrase) * 0x9e3779b97f4a7c15u >> (64 - PHRASE_SLOT_BITS);
+
+    while (p->slots[i] != 0 && memcmp(p->content + p->slots[i] - 1, phrase, PHRASE) != 0)
+        i++;
+    return &p->slots[i];
+}
+
+static void count_phrases(struct phrases *p, const struct packed_trainer *t, size_t set)
+{
+    const uint8_t *sample = t->samples[set];
+
+    for (unsigned i = 0; i < t->counts[set]; sample += t->lens[set][i++]) {
+        p->sample++;
+        for (size_t at = 0; at + PHRASE <= t->lens[set][i]; at++) {
+            uint16_t place = *find_phrase(p, sample + at);
+
+            p->samples[place] += p->last_sample[place] != p->sample;
+            p->last_sample[place] = p->sample;
+        }
+    }
+}
+
+/* A dictionary outlasts the values from which it is built. So it takes only the text that they share with others. */
+static struct slice shared_content(const struct packed_trainer *t, uint8_t out[DICTIONARY_MAX])
+{
+    struct phrases *p = calloc(1, sizeof *p);
+    size_t len = 0;
+
+    if (p == NULL)
+        return slice_of(out, 0);
+    p->content = t->samples[CONTENT];
+    for (size_t at = 0; at + PHRASE <= t->used[CONTENT]; at++)
+        *find_phrase(p, p->content + at) = (uint16_t)(at + 1);
+    count_phrases(p, t, STATISTICS);
+    count_phrases(p, t, TEST);
+    for (size_t at = 0, end = 0; at < t->used[CONTENT] && len < DICTIONARY_MAX; at++) {
+        if (at + PHRASE <= t->used[CONTENT] &&
+            p->samples[*find_phrase(p, p->content + at)] >= PHRASE_SAMPLES)
+            end = at + PHRASE;
+        if (at < end)
+            out[len++] = p->content[at];
+    }
+    free(p);
+    return slice_of(out, len);
+}
+
 /* Choose the dictionary if it takes less than *best, and by a margin if it is new. */
 static void consider(struct packed_trainer *t, struct dictionary d, bool is_new, size_t *best)
 {
@@ -108,7 +169,7 @@ void packed_trainer_choose(struct packed_trainer *t, const struct packed_candida
     const struct dictionary current = packed_trainer_dictionary(t);
     size_t best = measure(t, (struct dictionary){0});
     size_t kept = current.id != 0 ? measure(t, current) : SIZE_MAX;
-    uint8_t built[DICTIONARY_MAX];
+    uint8_t content[DICTIONARY_MAX], built[DICTIONARY_MAX];
 
     if (kept < best)
         best = kept;
@@ -121,9 +182,8 @@ void packed_trainer_choose(struct packed_trainer *t, const struct packed_candida
         if (candidates->preferred.id != current.id)
             consider(t, candidates->preferred, true, &best);
         consider(t,
-                 dictionary_build(slice_of(t->samples[CONTENT], t->used[CONTENT]),
-                                  t->samples[STATISTICS], t->lens[STATISTICS],
-                                  t->counts[STATISTICS], built),
+                 dictionary_build(shared_content(t, content), t->samples[STATISTICS],
+                                  t->lens[STATISTICS], t->counts[STATISTICS], built),
                  true, &best);
     }
     t->has_chosen = true;

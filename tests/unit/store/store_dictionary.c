@@ -120,6 +120,28 @@ static void a_tool_gets_a_dictionary_without_a_file(void **state)
     buf_free(&plain);
 }
 
+static void a_dictionary_has_no_text_that_only_one_value_has(void **state)
+{
+    static struct packed_trainer trainer;
+    static const char common[] = "is the token of a session, whose other fields all sessions share";
+    char value[256];
+
+    (void)state;
+    for (uint64_t i = 0; !trainer.is_due; i++) {
+        int len = snprintf(value, sizeof value,
+                           "%016llx %s, and so it goes on for a little while longer: %s",
+                           (unsigned long long)hash64(&i, sizeof i), common, "the end");
+
+        packed_trainer_sample(&trainer, slice_of(value, (size_t)len));
+    }
+    packed_trainer_choose(&trainer, &(struct packed_candidates){.allows_new = true});
+    assert_non_null(memmem(trainer.chosen, trainer.len, common, strlen(common)));
+    for (uint64_t i = 0; i < 10000; i++) {
+        snprintf(value, sizeof value, "%016llx", (unsigned long long)hash64(&i, sizeof i));
+        assert_null(memmem(trainer.chosen, trainer.len, value + 4, 8));
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -129,6 +151,7 @@ int main(void)
         TEST(changed_data_soon_gets_another_and_the_old_one_goes_with_its_rows),
         TEST(only_the_files_of_one_database_share_a_dictionary),
         TEST(a_tool_gets_a_dictionary_without_a_file),
+        TEST(a_dictionary_has_no_text_that_only_one_value_has),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
