@@ -14,8 +14,11 @@ STATES   ?= 2000
 , := ,
 BUILD    := build$(if $(SAN),/$(subst $(,),-,$(SAN)))
 ifeq ($(origin CC),default)
-CC       := gcc
+CC       := $(shell scripts/compiler)
 endif
+# The code relies on an initialiser to clear a whole union, and the padding of a structure. Clang always does that.
+ZERO_INIT := $(if $(findstring clang,$(shell $(CC) --version 2>/dev/null)),,-fzero-init-padding-bits=all)
+STANDARD := -std=gnu23 $(ZERO_INIT)
 V        ?=
 Q        := $(if $(V),,@)
 PKG_CONFIG ?= pkg-config
@@ -90,7 +93,7 @@ LIBS        = $(BASE_LIBS) $(if $(call links,workers/script,libworkers.a),$(SCRI
 TEST_LIBS  := $(call libraries,$(PC_CMOCKA),-lcmocka)
 
 ALL_CPPFLAGS = -I. -D_GNU_SOURCE -DCLOCKWISE_VERSION='"$(VERSION)"' $(CPPFLAGS) $(PC_CFLAGS)
-ALL_CFLAGS   = -std=gnu11 -fno-omit-frame-pointer -pthread $(WARN) $(MODE_CFLAGS) $(CFLAGS)
+ALL_CFLAGS   = $(STANDARD) -fno-omit-frame-pointer -pthread $(WARN) $(MODE_CFLAGS) $(CFLAGS)
 ALL_LDFLAGS  = -pthread $(CFLAGS) $(MODE_LDFLAGS) $(LDFLAGS)
 
 SHARED   := base core ipc shm conf store
@@ -181,6 +184,8 @@ if [ -n "$$missing" ]; then echo "missing Debian packages; run: apt-get install 
 endef
 
 check-headers:
+	@printf '#if __GNUC__ < 16 && __clang_major__ < 22\n#error\n#endif\n' | $(CC) -E -x c - >/dev/null 2>&1 || { \
+	  echo 'Clockwise needs GCC 16 or Clang 22, but $(firstword $(CC)) is older or missing; run: scripts/install-deps' >&2; exit 1; }
 	@case "$$(echo __SIZEOF_POINTER__ | $(CC) $(CPPFLAGS) $(CFLAGS) -E -P -x c - 2>/dev/null)" in *4) \
 	  echo 'Clockwise needs a 64-bit system, because it maps its databases into memory, but $(firstword $(CC)) builds 32-bit programs' >&2; exit 1;; esac
 	$(call require,$(HEADERS))

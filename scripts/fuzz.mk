@@ -6,11 +6,11 @@
 # All targets share one instrumented archive of the server's code. fuzz_NAME_SRC names further sources.
 FUZZ_SECONDS ?= 10
 # The probe runs once, when FUZZ_CC is first used, so other targets do not pay for it.
-FUZZ_PROBE    = command -v clang >/dev/null && echo 'int LLVMFuzzerTestOneInput(const char *d, unsigned long n){return d == 0 && n;}' \
-  | clang -x c -fsanitize=fuzzer,address,undefined -o /dev/null - 2>/dev/null && echo clang || echo gcc
+FUZZ_PROBE    = command -v clang-22 >/dev/null && echo 'int LLVMFuzzerTestOneInput(const char *d, unsigned long n){return d == 0 && n;}' \
+  | clang-22 -x c -fsanitize=fuzzer,address,undefined -o /dev/null - 2>/dev/null && echo clang-22 || echo '$(CC)'
 FUZZ_CC      ?= $(eval FUZZ_CC := $$(shell $$(FUZZ_PROBE)))$(FUZZ_CC)
 FUZZ_TARGETS := $(patsubst tests/fuzz/%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
-FUZZ_FLAGS    = $(ALL_CPPFLAGS) -std=gnu11 -O1 -g -pthread \
+FUZZ_FLAGS    = $(ALL_CPPFLAGS) $(if $(FUZZ_CLANG),-std=gnu23,$(STANDARD)) -O1 -g -pthread \
   -w -fno-sanitize-recover=all
 
 FUZZ_CLANG    = $(filter clang%,$(FUZZ_CC))

@@ -34,7 +34,7 @@ endef
 # its -Werror. Its LIBS are replaced by those that pkg-config found. -O0 saves most of the time.
 build/release-%/built: | check-headers
 	$(unpack_release)
-	$(Q)MAKEFLAGS= CC='$(CC) $(CPPFLAGS) $(PC_CFLAGS)' CFLAGS=-O0 make -s -j2 -C $(@D) V=1 SAN= LTO= WARN= \
+	$(Q)MAKEFLAGS= CC='$(CC) $(ZERO_INIT) $(CPPFLAGS) $(PC_CFLAGS)' CFLAGS=-O0 make -s -j2 -C $(@D) V=1 SAN= LTO= WARN= \
 	  LIBS='$(BASE_LIBS) $(LUA_LIBS) $(ZLIB_LIBS) -lm $(LDLIBS)' \
 	  $(addprefix build/,$(RELEASE_PROGRAMS))
 	@touch $@

@@ -1,5 +1,5 @@
 # The network between the data centres of scripts/cluster: tests/wan/wan.h. It is not installed, and has no sanitizers.
-WAN_CC = $(CC) $(ALL_CPPFLAGS) -std=gnu11 $(WARN) $(CFLAGS) $(LDFLAGS)
+WAN_CC = $(CC) $(ALL_CPPFLAGS) $(STANDARD) $(WARN) $(CFLAGS) $(LDFLAGS)
 
 programs: $(BUILD)/wan-relay $(BUILD)/wan-shim.so
 

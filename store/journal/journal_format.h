@@ -68,7 +68,7 @@ enum journal_type {
 };
 
 struct journal_header {
-    uint8_t magic[8];
+    uint8_t magic[8] __attribute__((nonstring));
     uint32_t version;
     uint32_t worker;
     uint64_t sequence;

@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 
-from lib_npm import LIBRARIES, install, start, usable
+from lib_npm import LIBRARIES, install, start
 from lib import Cluster, case, equal, eventually, finish, skip
 
 sys.path.append("/usr/lib/python3/dist-packages")  # python3-redis, also for another python3
@@ -132,7 +132,7 @@ def scans_tell_of_every_key_while_partitions_move():
 @case
 def cluster_clients_do_not_notice_that_a_node_joins():
     folder = install()
-    libraries = [name for name in LIBRARIES if folder is not None and usable(folder, name)]
+    libraries = LIBRARIES if folder is not None else ()
     commit = join()
     if redis is None:
         skip("redis-py in a join", "python3-redis is not installed")

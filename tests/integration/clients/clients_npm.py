@@ -5,7 +5,7 @@ are pinned in tests/clients/package-lock.json; they are fetched from the npm reg
 tree once."""
 import json
 
-from lib_npm import LIBRARIES, install, start, usable
+from lib_npm import LIBRARIES, install, start
 from lib import Cluster, alive, case, equal, finish
 
 # These learn a new map only from a MOVED answer of a node that is there: requests for a dead node wait in
@@ -75,6 +75,5 @@ folder = install()
 if folder is not None:
     cluster = Cluster(nodes=3, workers=2)
     for name in LIBRARIES:
-        if usable(folder, name):
-            check_library(name)
+        check_library(name)
 finish()

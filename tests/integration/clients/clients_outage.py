@@ -7,7 +7,7 @@ import signal
 import subprocess
 import time
 
-from lib_npm import LIBRARIES, install, start, usable
+from lib_npm import LIBRARIES, install, start
 from lib import Cluster, alive, case, equal, eventually, finish, kill_together
 
 VICTIM = 3
@@ -69,7 +69,7 @@ def clients_leave_a_node_that_is_frozen():
 folder = install()
 if folder is not None:
     cluster = Cluster(nodes=3, workers=2)
-    libraries = [name for name in LIBRARIES if usable(folder, name)]
+    libraries = LIBRARIES
     case(clients_leave_a_node_that_is_stopped)
     case(clients_leave_a_node_that_is_killed)
     case(clients_leave_a_node_that_is_frozen)

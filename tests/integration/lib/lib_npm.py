@@ -2,7 +2,6 @@
 registry into the build tree once, run by tests/clients/check.js."""
 import fcntl
 import hashlib
-import json
 import os
 import shutil
 import subprocess
@@ -10,6 +9,7 @@ import subprocess
 from lib import BUILD, ROOT, skip
 
 SOURCE = os.path.join(ROOT, "tests", "clients")
+HAS_VERSION = "process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)"
 LIBRARIES = ("ioredis4", "ioredis5", "ioredis6", "redis4", "redis5", "redis6")
 
 
@@ -21,8 +21,8 @@ def install():
 
 
 def fetch():
-    if shutil.which("node") is None or shutil.which("npm") is None:
-        skip("everything", "nodejs and npm are not installed")
+    if shutil.which("npm") is None or subprocess.run(["node", "-e", HAS_VERSION]).returncode != 0:
+        skip("everything", "Node.js 26 and npm are not installed")
         return None
     with open(os.path.join(SOURCE, "package-lock.json"), "rb") as f:
         digest = hashlib.sha256(f.read()).hexdigest()[:16]
@@ -39,17 +39,6 @@ def fetch():
             return None
         open(os.path.join(folder, "complete"), "w").close()
     return folder
-
-
-def usable(folder, library):
-    """Newer libraries want a newer Node.js than Debian 12 has."""
-    with open(os.path.join(folder, "node_modules", library, "package.json")) as f:
-        wants = json.load(f).get("engines", {}).get("node", ">=0")
-    major = int(subprocess.run(["node", "-v"], capture_output=True, text=True, check=True).stdout[1:].split(".")[0])
-    least = int(wants.replace(">=", "").strip().split(".")[0])
-    if major < least:
-        skip(f"{library}", f"it wants Node.js {least}, here is {major}")
-    return major >= least
 
 
 def start(folder, library, mode, port, **options):

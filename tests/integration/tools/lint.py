@@ -46,7 +46,7 @@ source = Path(ROOT, "scripts/lint").read_text()
 for constant, value in ("LINTERS_SINCE", git("rev-parse", "HEAD")), ("DEEP_FILES", 2):
     source = re.sub(rf"(?m)^{constant} = .*", f"{constant} = {value!r}", source)
 edit("scripts/lint", source)
-edit("scripts/clang-tidy", '#!/bin/sh\nfor last; do :; done\necho "$2:1: $last"\nexit 1\n')
+edit("scripts/clang-tidy-22", '#!/bin/sh\nfor last; do :; done\necho "$2:1: $last"\nexit 1\n')
 edit("Makefile", "cppflags:\n\t@echo -I.\n")
 for names in ("a.c", "b.c", "c.c"), ("c.c",), ("a.c",), ("exempt.c", "notes.txt"):
     commit(*names)
