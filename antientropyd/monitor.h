@@ -9,7 +9,6 @@
 #include "shm/counter.h"
 
 #include <pthread.h>
-#include <stdbool.h>
 #include <sys/types.h>
 
 /* In ticks of PAGE_READ_TICK_MS, so that a pause of the whole process does not count. */

@@ -9,7 +9,6 @@
 #ifndef CLOCKWISE_ANTIENTROPYD_TURN_H
 #define CLOCKWISE_ANTIENTROPYD_TURN_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct turn { /* of the present stretch; all zero at first */

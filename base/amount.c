@@ -5,7 +5,7 @@
 
 #include <ctype.h>
 #include <inttypes.h>
-#include <stdbool.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>
@@ -62,8 +62,7 @@ int amount_find_word(const char *words, const char *text, size_t len)
 static bool read_digits(const char **text, int64_t *out)
 {
     for (*out = 0; isdigit((unsigned char)**text); ++*text)
-        if (__builtin_mul_overflow(*out, 10, out) ||
-            __builtin_add_overflow(*out, **text - '0', out))
+        if (ckd_mul(out, *out, 10) || ckd_add(out, *out, **text - '0'))
             return false;
     return true;
 }
@@ -129,8 +128,7 @@ static const char *read_term(const char **text, enum amount_kind kind, int64_t *
     if (d.fraction * factor % d.scale != 0 && (kind != AMOUNT_SIZE || factor == 1))
         return kind == AMOUNT_DURATION ? "is not a whole number of milliseconds"
                                        : "is not a whole number";
-    if (__builtin_mul_overflow(d.whole, factor, out) ||
-        __builtin_add_overflow(*out, d.fraction * factor / d.scale, out))
+    if (ckd_mul(out, d.whole, factor) || ckd_add(out, *out, d.fraction * factor / d.scale))
         return out_of_range;
     return NULL;
 }
@@ -146,7 +144,7 @@ const char *amount_parse(const char *text, enum amount_kind kind, int64_t *out)
 
         if (fault != NULL)
             return fault;
-        if (__builtin_add_overflow(*out, term, out))
+        if (ckd_add(out, *out, term))
             return out_of_range;
     } while (kind == AMOUNT_DURATION && *text != 0);
     return *text == 0 ? NULL : out_of_range;

@@ -77,7 +77,7 @@ void buf_shrink(struct buf *b, size_t keep);
  * False without memory; both are unchanged then. */
 #define ARRAY_GROW(items, capacity, first)                                                         \
     __extension__({                                                                                \
-        __typeof__(capacity) wanted_ = (capacity) == 0 ? (first) : 2 * (capacity);                 \
+        typeof(capacity) wanted_ = (capacity) == 0 ? (first) : 2 * (capacity);                     \
         void *grown_ = realloc(items, wanted_ * sizeof *(items));                                  \
         if (grown_ != NULL) {                                                                      \
             (items) = grown_;                                                                      \

@@ -3,7 +3,7 @@
 
 enum { BLOCKS = 8, EXCESS = 16 /* a buffer gets at most so many times what it needs */ };
 
-static _Thread_local struct {
+static thread_local struct {
     struct buf blocks[BLOCKS]; /* the newest is last */
     size_t count, idle_count;
     size_t bytes, limit_bytes;

@@ -21,7 +21,7 @@ struct cached {
     uint8_t bytes[];
 };
 
-static _Thread_local struct contexts {
+static thread_local struct contexts {
     ZSTD_CCtx *encoder;
     ZSTD_DCtx *decoder;
     ZSTD_CDict *encoder_dictionary;

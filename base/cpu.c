@@ -11,7 +11,7 @@
 
 #define SLICE_NS 100000 /* the least that is taken */
 
-static _Thread_local bool in_background;
+static thread_local bool in_background;
 static _Atomic bool is_polite, is_urgent;
 
 static bool set_policy(pid_t thread, int policy)

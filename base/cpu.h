@@ -3,7 +3,6 @@
 #ifndef CLOCKWISE_BASE_CPU_H
 #define CLOCKWISE_BASE_CPU_H
 
-#include <stdbool.h>
 #include <sys/types.h>
 
 #define CPU_NICENESS 5 /* of threads in the background: a third of the share of others */

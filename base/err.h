@@ -3,8 +3,6 @@
 #ifndef CLOCKWISE_BASE_ERR_H
 #define CLOCKWISE_BASE_ERR_H
 
-#include <stdbool.h>
-
 enum err {
     ERR_OK = 0,
 #define X(name, number, text) ERR_##name = number,

@@ -40,7 +40,7 @@ struct fiber {
 };
 
 /* makecontext() cannot pass a pointer. */
-static _Thread_local struct fiber *entered;
+static thread_local struct fiber *entered;
 
 static void arrive(void *fake, struct side *from)
 {

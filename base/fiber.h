@@ -3,8 +3,6 @@
 #ifndef CLOCKWISE_BASE_FIBER_H
 #define CLOCKWISE_BASE_FIBER_H
 
-#include <stdbool.h>
-
 struct fiber;
 
 /* NULL without memory. */

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_BASE_HASH_H
 #define CLOCKWISE_BASE_HASH_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -5,7 +5,6 @@
 
 #include "base/slice.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 

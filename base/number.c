@@ -6,6 +6,7 @@
 #include <ctype.h>
 #include <errno.h>
 #include <math.h>
+#include <stdckdint.h>
 #include <stdlib.h>
 
 bool number_parse_int64(struct slice text, int64_t *value)
@@ -18,8 +19,8 @@ bool number_parse_int64(struct slice text, int64_t *value)
     for (size_t i = negative; i < text.len; i++) {
         int digit = text.data[i] - '0';
 
-        if (digit < 0 || digit > 9 || __builtin_mul_overflow(sum, 10, &sum) ||
-            __builtin_add_overflow(sum, negative ? -digit : digit, &sum))
+        if (digit < 0 || digit > 9 || ckd_mul(&sum, sum, 10) ||
+            ckd_add(&sum, sum, negative ? -digit : digit))
             return false;
     }
     *value = sum;

@@ -8,7 +8,7 @@
 
 enum { VERSION = 1, CHECKSUM_BYTES = 8, DICTIONARY_TAG_MAX = 2 * ROW_BATCH_DICTIONARIES };
 
-_Static_assert((int)DICTIONARY_TAG_MAX <= STORED_PLAIN_PREFIX, "a tag is no plain length");
+static_assert((int)DICTIONARY_TAG_MAX <= STORED_PLAIN_PREFIX, "a tag is no plain length");
 
 void row_batch_begin(struct row_batch_writer *w, struct buf *out)
 {

@@ -6,9 +6,9 @@
  * the index `i`, and must be true for all lower indexes and false for all higher ones. */
 #define LOWER_BOUND(i, low, high, is_before)                                                       \
     __extension__({                                                                                \
-        __typeof__((high) + 0) low_ = (low), high_ = (high);                                       \
+        typeof((high) + 0) low_ = (low), high_ = (high);                                           \
         while (low_ < high_) {                                                                     \
-            __typeof__(low_) i = low_ + (high_ - low_) / 2;                                        \
+            typeof(low_) i = low_ + (high_ - low_) / 2;                                            \
             if (is_before)                                                                         \
                 low_ = (i) + 1;                                                                    \
             else                                                                                   \

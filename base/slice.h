@@ -3,7 +3,6 @@
 #define CLOCKWISE_BASE_SLICE_H
 
 #include <endian.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>

@@ -4,6 +4,8 @@
 
 #include "base/slice.h"
 
+#include <stdckdint.h>
+
 /* Remove the text up to a separator, or all of it, from *rest. The separator is removed but not returned. */
 static inline struct slice text_take_until(struct slice *rest, char separator)
 {
@@ -37,8 +39,7 @@ static inline bool text_parse_u64(struct slice text, uint64_t *out)
     for (size_t i = 0; i < text.len; i++) {
         unsigned digit = (unsigned)text.data[i] - '0';
 
-        if (digit > 9 || __builtin_mul_overflow(*out, 10, out) ||
-            __builtin_add_overflow(*out, digit, out))
+        if (digit > 9 || ckd_mul(out, *out, 10) || ckd_add(out, *out, digit))
             return false;
     }
     return text.len > 0;

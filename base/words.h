@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_BASE_WORDS_H
 #define CLOCKWISE_BASE_WORDS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 

@@ -9,7 +9,6 @@
 #include "core/limits.h"
 #include "core/protocol.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

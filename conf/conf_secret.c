@@ -71,7 +71,7 @@ static const char *secret_fault(const char *secret)
     for (const char *at = secret; *at != 0; at++)
         if ((unsigned char)*at < ' ' && *at != '\t')
             return "the file is not text";
-    _Static_assert(CONF_SECRET == 128, "the message names the limit");
+    static_assert(CONF_SECRET == 128, "the message names the limit");
     return strlen(secret) < CONF_SECRET ? NULL : "the secret is longer than 127 bytes";
 }
 

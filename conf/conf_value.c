@@ -271,7 +271,7 @@ static void format_hosts(const struct conf_hosts *h, char out[CONF_VALUE])
 {
     size_t n = 0;
 
-    _Static_assert(CONF_BINDS * (CONF_HOST + 2) < CONF_VALUE, "every list fits");
+    static_assert(CONF_BINDS * (CONF_HOST + 2) < CONF_VALUE, "every list fits");
     for (uint32_t i = 0; i < h->count; i++)
         n += (size_t)snprintf(out + n, CONF_VALUE - n, "%s%s", i > 0 ? ", " : "", h->at[i]);
 }

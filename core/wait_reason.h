@@ -5,8 +5,6 @@
 
 #include "base/err.h"
 
-#include <stdbool.h>
-
 enum wait_reason {
     WAIT_PULL = -1000,     /* the key's pages arrive from another replica */
     WAIT_REWRITE,          /* the key's edits are applied, or its siblings are joined */

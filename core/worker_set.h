@@ -4,12 +4,11 @@
 
 #include "core/limits.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define WORKER_SET_WORDS (LIMIT_WORKERS / 64)
 
-_Static_assert(LIMIT_WORKERS % 64 == 0, "whole words");
+static_assert(LIMIT_WORKERS % 64 == 0, "whole words");
 
 struct worker_set {
     uint64_t word[WORKER_SET_WORDS];

@@ -383,7 +383,7 @@ static void fill_client(const struct conf *c, struct member_client *out)
     /* Behind NAT, a port without a translation is probably unreachable. */
     bool translated = c->node.client_port != 0 && c->node.client_port != c->node.port;
 
-    _Static_assert(LIMIT_HOST >= CONF_HOST, "every configured name fits");
+    static_assert(LIMIT_HOST >= CONF_HOST, "every configured name fits");
     if (c->node.client_host[0] != 0)
         snprintf(out->host, sizeof out->host, "%s", c->node.client_host);
     else if (conf_host_is_name(conf_announced(c)))

@@ -11,8 +11,9 @@
 
 #include <string.h>
 
-/* scripts/httpd.mk makes this from page.html. */
-extern const unsigned char httpd_page[];
+static const unsigned char httpd_page[] = {
+#embed "page.html"
+    , 0};
 
 static struct child child;
 static struct conf conf;

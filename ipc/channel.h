@@ -6,7 +6,6 @@
 
 #include "ipc/control.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define CHANNEL_TEXT 400 /* bytes of a text, with the final 0 */

@@ -16,7 +16,6 @@
 #include "ipc/channel.h"
 #include "ipc/loop.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* With this status gossipd says that the node has left the ring: it stops, with status 0. */

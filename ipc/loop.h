@@ -9,7 +9,6 @@
 #ifndef CLOCKWISE_IPC_LOOP_H
 #define CLOCKWISE_IPC_LOOP_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/epoll.h>
 

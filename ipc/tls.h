@@ -13,7 +13,6 @@
 #ifndef CLOCKWISE_IPC_TLS_H
 #define CLOCKWISE_IPC_TLS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/types.h>

@@ -1,10 +1,4 @@
-# clockwise-httpd's embedded status page, and the tests that need Prometheus or Chromium (tests/monitoring).
-$(BUILD)/gen/page.c: httpd/page.html
-	@mkdir -p $(@D)
-	$(Q){ echo 'const unsigned char httpd_page[] = {'; od -An -v -tu1 $< | sed 's/[0-9][0-9]*/&,/g'; echo '0};'; } > $@
-
-$(BUILD)/clockwise-httpd: $(call objects,$(BUILD)/gen/page.c)
-
+# The tests that need Prometheus or Chromium (tests/monitoring).
 .PHONY: test-monitoring test-page screenshot
 test-monitoring:
 	@scripts/install-deps --monitoring

@@ -3,7 +3,7 @@
 
 #include "shm/segment.h"
 
-_Static_assert(sizeof(struct board_bell) == 64, "one cache line");
+static_assert(sizeof(struct board_bell) == 64, "one cache line");
 
 int board_open(struct board **out, const char *dir)
 {

@@ -17,7 +17,6 @@
 #define CLOCKWISE_SHM_COUNTER_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

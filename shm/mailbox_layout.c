@@ -25,10 +25,10 @@ static const struct segment_field messages[] = {
 #include "core/proto/msg.def"
 };
 
-_Static_assert(sizeof(struct mailbox_ring) == 128, "as documented");
-_Static_assert(offsetof(struct mailbox_body, rings) == 64, "as documented");
-_Static_assert(offsetof(struct mailbox_ring, tail) == 64, "as documented");
-_Static_assert(sizeof(struct mailbox_body) <= MAILBOX_RINGS_AT, "the rings' bytes come behind");
+static_assert(sizeof(struct mailbox_ring) == 128, "as documented");
+static_assert(offsetof(struct mailbox_body, rings) == 64, "as documented");
+static_assert(offsetof(struct mailbox_ring, tail) == 64, "as documented");
+static_assert(sizeof(struct mailbox_body) <= MAILBOX_RINGS_AT, "the rings' bytes come behind");
 
 struct segment_spec mailbox_spec(uint32_t index, uint32_t workers, uint32_t ring_bits)
 {

@@ -38,7 +38,7 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct repair_row, state),
 };
 
-_Static_assert(sizeof(struct repair_row) == 64, "one cache line for each row");
+static_assert(sizeof(struct repair_row) == 64, "one cache line for each row");
 
 static struct segment_spec spec_of(uint32_t partitions)
 {

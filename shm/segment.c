@@ -20,10 +20,10 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-_Static_assert(sizeof(struct segment_header) == 128, "the header is 128 bytes");
-_Static_assert(offsetof(struct segment_header, counters_at) == 72, "as documented");
-_Static_assert(offsetof(struct segment_header, kind_name) == 104, "as documented");
-_Static_assert(ATOMIC_LLONG_LOCK_FREE == 2, "shared 64-bit words must not need a lock");
+static_assert(sizeof(struct segment_header) == 128, "the header is 128 bytes");
+static_assert(offsetof(struct segment_header, counters_at) == 72, "as documented");
+static_assert(offsetof(struct segment_header, kind_name) == 104, "as documented");
+static_assert(ATOMIC_LLONG_LOCK_FREE == 2, "shared 64-bit words must not need a lock");
 
 #define TMP_SUFFIX ".tmp"
 #define VIEW_NAME  32

@@ -35,7 +35,6 @@
 #define CLOCKWISE_SHM_SEGMENT_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

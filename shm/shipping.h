@@ -4,7 +4,6 @@
 #define CLOCKWISE_SHM_SHIPPING_H
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 /* One worker's numbers for one remote data centre. See struct shipping. */

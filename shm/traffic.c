@@ -3,7 +3,7 @@
 
 #include <string.h>
 
-_Static_assert(HIST_SUB % TRAFFIC_JOINED == 0, "every power of two is the bound of a bucket");
+static_assert(HIST_SUB % TRAFFIC_JOINED == 0, "every power of two is the bound of a bucket");
 
 void traffic_reset(struct traffic *t)
 {

@@ -11,8 +11,6 @@
 #include "base/hist.h"
 #include "core/waits.h"
 
-#include <stdbool.h>
-
 #define TRAFFIC_JOINED  8
 #define TRAFFIC_BUCKETS (HIST_BUCKETS / TRAFFIC_JOINED)
 

@@ -64,10 +64,10 @@ static const struct segment_field fields[] = {
     SEGMENT_FIELD(struct worker_vnode, buffered_bytes),
 };
 
-_Static_assert(sizeof(struct worker_inbox) == 64, "one cache line for each producer");
-_Static_assert(sizeof(struct worker_vnode) == 64, "one cache line for each vnode");
-_Static_assert(offsetof(struct worker_body, sleeping) == 64, "as documented");
-_Static_assert(offsetof(struct worker_body, inbox) == 128, "as documented");
+static_assert(sizeof(struct worker_inbox) == 64, "one cache line for each producer");
+static_assert(sizeof(struct worker_vnode) == 64, "one cache line for each vnode");
+static_assert(offsetof(struct worker_body, sleeping) == 64, "as documented");
+static_assert(offsetof(struct worker_body, inbox) == 128, "as documented");
 
 static const char *const hist_names[WORKER_HIST_COUNT] = {
 #define X(name, text) text,

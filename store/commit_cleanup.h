@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_STORE_COMMIT_CLEANUP_H
 #define CLOCKWISE_STORE_COMMIT_CLEANUP_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* A file stays while a process writes to it, while it is attached, and while a journal or a replica names it.

@@ -31,7 +31,7 @@ enum {
     CLEANUP_MAX_US = 10000000
 };
 
-_Static_assert((int)COMMIT_BUFFER_MAX <= (int)COMMIT_BATCH_MAX, "a batch takes any request");
+static_assert((int)COMMIT_BUFFER_MAX <= (int)COMMIT_BATCH_MAX, "a batch takes any request");
 
 struct committer {
     struct committer_conf conf;

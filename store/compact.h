@@ -4,8 +4,6 @@
 
 #include "store/compact/compaction_conf.h"
 
-#include <stdbool.h>
-
 struct store;
 struct vnode;
 

@@ -5,7 +5,6 @@
 #ifndef CLOCKWISE_STORE_PRELOAD_H
 #define CLOCKWISE_STORE_PRELOAD_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct store;

@@ -3,9 +3,9 @@
 
 #include "base/err.h"
 
-_Static_assert((int)SUMMARY_ROW_ABOVE <= (int)RUN_VALUE_MAX,
-               "each large value of a run may have a summary");
-_Static_assert((int)SUMMARY_ROW_MAX <= (int)RUN_VALUE_MAX, "a summary fits in a run");
+static_assert((int)SUMMARY_ROW_ABOVE <= (int)RUN_VALUE_MAX,
+              "each large value of a run may have a summary");
+static_assert((int)SUMMARY_ROW_MAX <= (int)RUN_VALUE_MAX, "a summary fits in a run");
 
 void summary_omit_values(struct vnode *v, bool on)
 {

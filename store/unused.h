@@ -3,8 +3,6 @@
 #ifndef CLOCKWISE_STORE_UNUSED_H
 #define CLOCKWISE_STORE_UNUSED_H
 
-#include <stdbool.h>
-
 /* True only if no vnode and no journal holds a key, a tombstone or a hint. Anything that is quarantined
  * or unreadable counts as data. Blocks. */
 bool unused_data_dir(const char *data_dir);

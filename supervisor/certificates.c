@@ -14,7 +14,7 @@ enum { CERT, KEY, CA, FILES };
 
 static const char *const copy_names[FILES] = {TLS_COPY_CERT, TLS_COPY_KEY, TLS_COPY_CA};
 
-_Static_assert((int)NODE_CERTIFICATES == (int)TLS_CERTIFICATES, "the kinds are the same");
+static_assert((int)NODE_CERTIFICATES == (int)TLS_CERTIFICATES, "the kinds are the same");
 
 static bool uses_tls(const struct conf *c)
 {

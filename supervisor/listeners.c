@@ -131,7 +131,7 @@ static int open_local(struct listeners *l, const struct conf *c, char *error, si
 {
     struct sockaddr_un a = {.sun_family = AF_UNIX};
 
-    _Static_assert(sizeof a.sun_path == sizeof c->node.unixsocket, "the path fits");
+    static_assert(sizeof a.sun_path == sizeof c->node.unixsocket, "the path fits");
     memcpy(a.sun_path, c->node.unixsocket, sizeof a.sun_path);
     const char *why = remove_stale_socket(&a);
     if (why == NULL && l == NULL)

@@ -6,7 +6,6 @@
 #ifndef CLOCKWISE_SUPERVISOR_MOVED_H
 #define CLOCKWISE_SUPERVISOR_MOVED_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* The content of DATA_DIR/moved. */

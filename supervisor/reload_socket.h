@@ -6,8 +6,6 @@
 #ifndef CLOCKWISE_SUPERVISOR_RELOAD_SOCKET_H
 #define CLOCKWISE_SUPERVISOR_RELOAD_SOCKET_H
 
-#include <stdbool.h>
-
 /* The listening socket of this process, non-blocking; or -1 with errno. */
 int reload_socket_listen(void);
 

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_SUPERVISOR_ROLES_H
 #define CLOCKWISE_SUPERVISOR_ROLES_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Descriptors that a role inherits besides its channel and its panic pipe. */

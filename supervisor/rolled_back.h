@@ -3,7 +3,6 @@
 #ifndef CLOCKWISE_SUPERVISOR_ROLLED_BACK_H
 #define CLOCKWISE_SUPERVISOR_ROLLED_BACK_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* Make every vnode and every Raft replica in the data directory take a new id at the next start. The node must be

@@ -3,7 +3,6 @@
 #ifndef CLOCKWISE_SUPERVISOR_SD_NOTIFY_H
 #define CLOCKWISE_SUPERVISOR_SD_NOTIFY_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Read the environment and remove the variables from it, so that no child speaks for us. */

@@ -5,7 +5,6 @@
 
 #include "base/token_bucket.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct progress {

@@ -568,8 +568,8 @@ static void listen_for_clients(struct worker *w)
 {
     int rc = 0, local = child_fd(&w->child, "unix");
 
-    _Static_assert(CLIENTS_LISTENERS >= 4 * CONF_BINDS + 1,
-                   "four for each address, and the Unix socket");
+    static_assert(CLIENTS_LISTENERS >= 4 * CONF_BINDS + 1,
+                  "four for each address, and the Unix socket");
     for (unsigned i = 0; rc == 0 && child_fd_at(&w->child, "front", i) >= 0; i++) {
         rc = clients_listen(w->clients, child_fd_at(&w->child, "front", i), CLIENTS_FRONT);
         if (rc == 0)

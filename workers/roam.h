@@ -5,7 +5,6 @@
 #ifndef CLOCKWISE_WORKERS_ROAM_H
 #define CLOCKWISE_WORKERS_ROAM_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 

@@ -226,7 +226,7 @@ int worker_config_set(void *arg, const struct engine_setting *pairs, uint32_t co
     static struct conf fresh, current;
     struct worker *w = arg;
 
-    _Static_assert(ENGINE_WHY >= CONF_ERROR, "reasons fit");
+    static_assert(ENGINE_WHY >= CONF_ERROR, "reasons fit");
     fresh = w->conf;
     current = w->conf;
     for (*bad = 0; *bad < count; ++*bad) {

@@ -6,7 +6,7 @@
 #include "base/varint.h"
 #include "core/planted.h"
 
-_Static_assert(LIMIT_DATABASES == 16, "the record of cutoffs has 16 databases");
+static_assert(LIMIT_DATABASES == 16, "the record of cutoffs has 16 databases");
 
 enum { UNKNOWN_LOADER = LIMIT_DATABASES, LOADERS };
 

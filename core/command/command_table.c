@@ -11,7 +11,7 @@ static const char *const names[] = {
 #undef X
 };
 
-_Static_assert(sizeof names / sizeof *names * 2 < INDEX_SIZE, "the index is too small");
+static_assert(sizeof names / sizeof *names * 2 < INDEX_SIZE, "the index is too small");
 
 /* Open addressing. A name's word is its last eight bytes in lower case, so most lookups compare no string. */
 static struct slot {

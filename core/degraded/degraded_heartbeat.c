@@ -31,9 +31,8 @@ enum { FLAG_RECOVERING = 1, FLAG_ISOLATED = 2 };
 /* A silent neighbour gets a heartbeat in one of so many ticks. It may be frozen, and SWIM needs its socket buffer. */
 #define SILENT_TICKS 5
 
-_Static_assert(LIMIT_MEMBERS <= 8 * (REPORT_BYTES - AT_LINKS),
-               "a report has a bit for each member");
-_Static_assert(REPORTS_MAX *REPORT_BYTES + 256 <= LIMIT_DATAGRAM, "a heartbeat fits a datagram");
+static_assert(LIMIT_MEMBERS <= 8 * (REPORT_BYTES - AT_LINKS), "a report has a bit for each member");
+static_assert(REPORTS_MAX * REPORT_BYTES + 256 <= LIMIT_DATAGRAM, "a heartbeat fits a datagram");
 
 static void encode_report(const struct degraded *d, uint16_t member, uint8_t out[REPORT_BYTES])
 {

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_CORE_DEGRADED_DEGRADED_METER_H
 #define CLOCKWISE_CORE_DEGRADED_DEGRADED_METER_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define DEGRADED_LOSS_WINDOW 512 /* packets */

@@ -9,7 +9,6 @@
 #ifndef CLOCKWISE_CORE_DEGRADED_DEGRADED_STATE_H
 #define CLOCKWISE_CORE_DEGRADED_DEGRADED_STATE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define DEGRADED_CONFIRM_MS    1000u

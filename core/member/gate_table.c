@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "base/number.h"
 
-#define FOR_GATES(g, t) for (__auto_type g = (t)->slots; g < (t)->slots + RING_GATES; g++)
+#define FOR_GATES(g, t) for (auto g = (t)->slots; g < (t)->slots + RING_GATES; g++)
 
 static bool is_closed(const struct gate *g, uint64_t wall_ms)
 {

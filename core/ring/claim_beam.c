@@ -3,8 +3,8 @@
 
 #include <string.h>
 
-_Static_assert(LIMIT_MEMBERS <= 256 && LIMIT_REPLICAS <= 8, "recent owners fit 64 bits");
-_Static_assert(CLAIM_WAYS <= 256, "a way's number fits a byte");
+static_assert(LIMIT_MEMBERS <= 256 && LIMIT_REPLICAS <= 8, "recent owners fit 64 bits");
+static_assert(CLAIM_WAYS <= 256, "a way's number fits a byte");
 
 static bool same(const struct claim_way *a, const struct claim_way *b)
 {

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_CORE_RING_PAIRING_H
 #define CLOCKWISE_CORE_RING_PAIRING_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* The worker through which `worker` watches a node that has `other_workers`. */

@@ -15,7 +15,6 @@
 
 #include "core/limits.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -7,7 +7,7 @@
 
 #define SEPARATORS ", \t"
 
-_Static_assert(SENTINEL_NAMES_MAX == 64 && LIMIT_NAME <= 64, "the errors give these limits");
+static_assert(SENTINEL_NAMES_MAX == 64 && LIMIT_NAME <= 64, "the errors give these limits");
 
 const struct sentinel_name *sentinel_names_find(const struct sentinel_names *names,
                                                 struct slice text)

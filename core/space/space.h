@@ -5,7 +5,6 @@
 
 #include "core/space_state.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum {

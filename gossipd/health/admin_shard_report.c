@@ -18,7 +18,7 @@
 #define REMOTE_FETCH_US 700000u  /* from another data centre */
 #define WANTED_US       2000000u /* no poll waits longer for the blocks that one BLOCKS lists */
 
-_Static_assert(SHARD_INDEX_BYTES + PACKET_HEADER + 32 <= LIMIT_DATAGRAM, "BLOCKS fits a datagram");
+static_assert(SHARD_INDEX_BYTES + PACKET_HEADER + 32 <= LIMIT_DATAGRAM, "BLOCKS fits a datagram");
 
 /* What this node knows of one member's shards. */
 struct source {

@@ -5,7 +5,6 @@
 #ifndef CLOCKWISE_STORE_WBUF_POOL_H
 #define CLOCKWISE_STORE_WBUF_POOL_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define WBUF_CHUNK 16384u

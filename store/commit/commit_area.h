@@ -18,7 +18,6 @@
 #include "core/limits.h"
 
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -49,7 +48,7 @@ struct commit_area {
     _Atomic uint32_t bell;   /* enum commit_bell */
     _Atomic uint32_t events; /* workers wait for this to change */
 
-    _Alignas(64) _Atomic uint8_t syncing[COMMIT_SLOTS]; /* logs of each slot */
+    alignas(64) _Atomic uint8_t syncing[COMMIT_SLOTS]; /* logs of each slot */
     struct commit_slot slots[COMMIT_SLOTS];
     uint8_t buffers[];
 };

@@ -191,7 +191,7 @@ static int commit_applied(struct flush *f)
 
 static void publish_id(struct flush *f)
 {
-    static _Thread_local struct log_limit limit;
+    static thread_local struct log_limit limit;
     struct vnode *v = f->v;
 
     log_limited(&limit, LOG_NOTICE, "vnode %" PRIu32 " takes a new id", v->partition);

@@ -15,8 +15,6 @@
 
 #include "store/fs/identity.h"
 
-#include <stdbool.h>
-
 #define BOOT_ID 64 /* room for an id as text, with the final 0 */
 
 /* The id of the running kernel's boot; empty, with a warning in the log, if it does not tell: then every

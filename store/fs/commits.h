@@ -17,7 +17,6 @@
 #ifndef CLOCKWISE_STORE_COMMITS_H
 #define CLOCKWISE_STORE_COMMITS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct commits;

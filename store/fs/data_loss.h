@@ -12,8 +12,6 @@
 #ifndef CLOCKWISE_STORE_FS_DATA_LOSS_H
 #define CLOCKWISE_STORE_FS_DATA_LOSS_H
 
-#include <stdbool.h>
-
 /* Leave a notice. Call it before the evidence of the loss is destroyed. `runtime_dir` may be NULL. It logs a failure. */
 void data_loss_note(const char *data_dir, const char *runtime_dir);
 

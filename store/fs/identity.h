@@ -25,7 +25,6 @@
 #ifndef CLOCKWISE_STORE_IDENTITY_H
 #define CLOCKWISE_STORE_IDENTITY_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct identity {

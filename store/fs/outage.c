@@ -13,7 +13,7 @@ static char probes[2][FILE_PATH];
 
 bool outage_probe(const char *path)
 {
-    _Alignas(FILE_PAGE) uint8_t first_page[FILE_PAGE];
+    alignas(FILE_PAGE) uint8_t first_page[FILE_PAGE];
     int fd = open(path, O_RDONLY | O_DIRECT | O_CLOEXEC);
 
     if (fd < 0)

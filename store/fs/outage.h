@@ -5,8 +5,6 @@
 #ifndef CLOCKWISE_STORE_OUTAGE_H
 #define CLOCKWISE_STORE_OUTAGE_H
 
-#include <stdbool.h>
-
 /* Does the disk fail to read the first page of this file? Blocks. Async-signal-safe. */
 bool outage_probe(const char *path);
 

@@ -14,8 +14,8 @@ struct image {
     uint64_t checksum;
     struct start_history history;
 };
-_Static_assert(offsetof(struct image, history.peers) == 1584 && sizeof(struct start_peer) == 40,
-               "file layout");
+static_assert(offsetof(struct image, history.peers) == 1584 && sizeof(struct start_peer) == 40,
+              "file layout");
 
 static size_t image_bytes(const struct start_history *h)
 {

@@ -20,7 +20,7 @@
 #include <unistd.h>
 
 static int notes_fd = -1; /* of the process: it has one store */
-static _Thread_local volatile uint32_t working = SUSPECT_NONE, read_last = SUSPECT_NONE;
+static thread_local volatile uint32_t working = SUSPECT_NONE, read_last = SUSPECT_NONE;
 
 uint32_t suspect_working(uint32_t partition)
 {

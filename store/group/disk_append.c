@@ -9,7 +9,7 @@ enum {
     STEP_BYTES = 16 << 20 /* so that one step usually takes the whole queue */
 };
 
-_Static_assert(2 * STEP_BYTES <= DISK_FLUSH_GROWTH, "the map has room for a step");
+static_assert(2 * STEP_BYTES <= DISK_FLUSH_GROWTH, "the map has room for a step");
 
 struct group_bulk_row disk_append_from(const struct group_bulk *bulk)
 {

@@ -89,7 +89,7 @@ size_t disk_record_encode_state(const struct disk_state *state, const struct dis
     };
     uint8_t *p = out + DISK_RECORD_HEAD;
 
-    _Static_assert(DISK_RECORD_HEAD + sizeof numbers == STATE_FIXED, "see DISK_STATE_MAX");
+    static_assert(DISK_RECORD_HEAD + sizeof numbers == STATE_FIXED, "see DISK_STATE_MAX");
     for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++)
         p = store_le64(p, numbers[i]);
     return disk_record_finish(out, p + disk_record_encode_base(&state->base, p), TYPE_STATE);

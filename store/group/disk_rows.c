@@ -155,7 +155,7 @@ static size_t needed_len(struct slice key, struct slice value)
     return disk_apply_is_element(key) ? 1 : data_row_summary_len(key, value);
 }
 
-static _Thread_local bool omits_values;
+static thread_local bool omits_values;
 
 void disk_rows_omit_values(bool on)
 {

@@ -15,7 +15,7 @@ enum {
     EXTRA_STEPS_MAX = 15, /* but a flush waits for 4 MiB at most */
 };
 
-_Static_assert((int)RUN_KEY_MAX <= (int)SCRUB_FILE_PLACE_MAX, "the place is a key");
+static_assert((int)RUN_KEY_MAX <= (int)SCRUB_FILE_PLACE_MAX, "the place is a key");
 
 static void run_file_job(struct disk_job *job)
 {

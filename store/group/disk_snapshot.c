@@ -30,7 +30,7 @@ enum {
     CURSOR_HEAD = 51
 };
 
-_Static_assert(CURSOR_HEAD + RUN_KEY_MAX <= RAFT_CURSOR_BYTES, "a cursor holds any key");
+static_assert(CURSOR_HEAD + RUN_KEY_MAX <= RAFT_CURSOR_BYTES, "a cursor holds any key");
 
 /* What happens to the next piece. */
 enum sender_step {

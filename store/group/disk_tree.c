@@ -21,7 +21,7 @@
 
 enum { VERSION_WITH_RUNS = 2, PROGRESS_HEAD = 24, ROW_OVERHEAD = 16, VERIFY_BYTES = 16 << 20 };
 
-_Static_assert(DATA_ROW_KEY_MAX == RUN_KEY_MAX, "runs hold any row");
+static_assert(DATA_ROW_KEY_MAX == RUN_KEY_MAX, "runs hold any row");
 
 static const char progress_key[] = "progress";
 

@@ -90,9 +90,9 @@ struct journal_record {
     uint64_t checksum;
 };
 
-_Static_assert(sizeof(struct journal_header) == JOURNAL_HEADER, "header layout");
-_Static_assert(sizeof(struct journal_record) == JOURNAL_RECORD, "record layout");
-_Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the journal is written as it lies");
+static_assert(sizeof(struct journal_header) == JOURNAL_HEADER, "header layout");
+static_assert(sizeof(struct journal_record) == JOURNAL_RECORD, "record layout");
+static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the journal is written as it lies");
 
 #define JOURNAL_MAGIC "CWJRNL01"
 

@@ -9,7 +9,6 @@
 #ifndef CLOCKWISE_STORE_JOURNAL_JOURNAL_MANIFEST_H
 #define CLOCKWISE_STORE_JOURNAL_JOURNAL_MANIFEST_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct journal_manifest {

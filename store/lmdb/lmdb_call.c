@@ -13,7 +13,7 @@ enum {
     BRANCH_CHILDREN = 200 /* a branch of the free list has room for more */
 };
 
-static _Thread_local sigjmp_buf *volatile current_call;
+static thread_local sigjmp_buf *volatile current_call;
 
 static int call_function(const struct lmdb_call *c)
 {

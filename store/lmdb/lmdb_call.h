@@ -7,7 +7,6 @@
 #define CLOCKWISE_STORE_LMDB_LMDB_CALL_H
 
 #include <lmdb.h>
-#include <stdbool.h>
 
 /* After this result, the caller may only close its cursors and abort the transaction, even after a commit. */
 #define LMDB_INTERRUPTED (MDB_KEYEXIST - 1)

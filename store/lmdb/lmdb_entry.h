@@ -21,7 +21,7 @@ struct tree {
     uint16_t flags, depth;
     uint64_t branches, leaves, large, entries, root;
 };
-_Static_assert(sizeof(struct tree) == TREE, "LMDB's tree");
+static_assert(sizeof(struct tree) == TREE, "LMDB's tree");
 
 struct entry {
     uint16_t flags;

@@ -23,8 +23,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-_Static_assert(sizeof(void *) == 8,
-               "Clockwise needs a 64-bit system, because it maps its databases into memory");
+static_assert(sizeof(void *) == 8,
+              "Clockwise needs a 64-bit system, because it maps its databases into memory");
 
 /* lmdb_page.h describes the pages of the 0.9 line. Development versions of 1.0 were numbered from 0.9.90. */
 #define IS_SUPPORTED(major, minor, patch) ((major) == 0 && (minor) == 9 && (patch) < 90)

@@ -49,8 +49,8 @@ struct meta_page {
     uint8_t trees[92];
     uint64_t last_page, txn;
 };
-_Static_assert(offsetof(struct meta_page, page_bytes) == 40, "LMDB's meta page");
-_Static_assert(offsetof(struct meta_page, last_page) == 136, "LMDB's meta page");
+static_assert(offsetof(struct meta_page, page_bytes) == 40, "LMDB's meta page");
+static_assert(offsetof(struct meta_page, last_page) == 136, "LMDB's meta page");
 
 /* What the start of a meta page says about the format of its file. */
 struct signature {

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_STORE_LMDB_FILE_H
 #define CLOCKWISE_STORE_LMDB_FILE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum lmdb_format {

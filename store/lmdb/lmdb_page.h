@@ -7,7 +7,6 @@
 #ifndef CLOCKWISE_STORE_LMDB_PAGE_H
 #define CLOCKWISE_STORE_LMDB_PAGE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 

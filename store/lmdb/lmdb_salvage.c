@@ -25,7 +25,7 @@ struct meta {
     uint64_t last_page, txn;
 };
 
-_Static_assert(sizeof(struct meta) == META_END, "LMDB's meta page");
+static_assert(sizeof(struct meta) == META_END, "LMDB's meta page");
 
 struct page {
     uint64_t number;

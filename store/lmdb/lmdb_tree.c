@@ -14,7 +14,6 @@
 #include "store/lmdb/page_read.h"
 
 #include <fcntl.h>
-#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>

@@ -63,8 +63,8 @@ static struct background_wait {
 static _Atomic uint32_t unmaps;
 static _Atomic uint64_t client_fetch_us;
 
-static _Thread_local const struct mapped_file *guarded;
-static _Thread_local uint32_t guards;
+static thread_local const struct mapped_file *guarded;
+static thread_local uint32_t guards;
 static struct sigaction fatal_action;
 
 /* It bypasses libc, because ThreadSanitizer would report the harmless race with close(). */

@@ -8,7 +8,6 @@
 #ifndef CLOCKWISE_STORE_LMDB_PAGE_READ_H
 #define CLOCKWISE_STORE_LMDB_PAGE_READ_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

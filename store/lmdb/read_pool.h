@@ -10,7 +10,6 @@
 
 #include "store/lmdb/page_read.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define READ_POOL_BULK_THREADS 4 /* besides LIMIT_COLD_THREADS */

@@ -21,7 +21,7 @@ enum {
     THREAD_EPOCHS = 0x61c88647, /* between the first epochs of two threads */
 };
 
-_Thread_local struct residency_thread residency_thread;
+thread_local struct residency_thread residency_thread;
 
 void residency_open(struct residency *r, const struct mapped_file *file)
 {

@@ -20,7 +20,6 @@
 #include "store/lmdb/page_read.h"
 #include "store/lmdb/strict_reads.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -70,7 +69,7 @@ struct residency_thread {
 };
 
 /* Only executables link this code. With the default model, UBSan of gcc 12 can take this address for NULL. */
-extern _Thread_local struct residency_thread residency_thread
+extern thread_local struct residency_thread residency_thread
     __attribute__((tls_model("local-exec")));
 
 /* Without memory, or before Linux 5.14, the map has no bitmap. */

@@ -6,7 +6,6 @@
 #ifndef CLOCKWISE_STORE_LMDB_STRICT_READS_H
 #define CLOCKWISE_STORE_LMDB_STRICT_READS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -3,7 +3,7 @@
 
 #include "core/available/object/mergeable.h"
 
-_Static_assert(OBJECT_SUMMARY_MAX <= OBJECT_PACK_ROOM, "a reader has room for a summary");
+static_assert(OBJECT_SUMMARY_MAX <= OBJECT_PACK_ROOM, "a reader has room for a summary");
 
 static bool open_prefix(struct slice bucket, struct bucket_reader *r)
 {

@@ -14,7 +14,7 @@ enum { REPAIR_TXN_BYTES = 256 << 10 };
 static atomic_bool is_allowed;
 
 /* The last choice of a file that shares. With one dictionary for all vnodes, a read finds it in the CPU's cache. */
-static _Thread_local uint64_t shared_id;
+static thread_local uint64_t shared_id;
 
 void runs_allow_dictionaries(bool allows)
 {

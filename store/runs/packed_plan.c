@@ -19,7 +19,7 @@ enum {
     RETRY_EVERY = 64,
 };
 
-_Static_assert(PACKED_ROW_MAX - PACKED_PAGE + TAIL_IN_ROW <= RUN_VALUE_MAX, "a row fits its block");
+static_assert(PACKED_ROW_MAX - PACKED_PAGE + TAIL_IN_ROW <= RUN_VALUE_MAX, "a row fits its block");
 
 static struct slice rest_of(struct slice value)
 {

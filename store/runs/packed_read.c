@@ -17,14 +17,14 @@ struct scratch {
     size_t size;
 };
 
-static _Thread_local struct thread_memory {
+static thread_local struct thread_memory {
     struct scratch stored, plain, padded;
     /* The row whose value is in `plain`, and the version of its reader's view. A request often reads a row twice. */
     const uint8_t *row;
     uint64_t version;
 } memory;
 
-static _Thread_local runs_summary_fn *summary_len_of; /* NULL: the thread reads whole values */
+static thread_local runs_summary_fn *summary_len_of; /* NULL: the thread reads whole values */
 
 static pthread_key_t exit_key;
 static int key_error;

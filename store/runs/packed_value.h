@@ -29,9 +29,9 @@ enum {
     PACKED_ROW_MAX = 18 + 5 * VARINT_MAX + STORED_SUMMARY_MAX + PACKED_PAGE,
 };
 
-_Static_assert((int)PACKED_VALUE_MAX == STORED_COMPRESSED_MAX &&
-                   (int)RUN_KEY_MAX == ROW_BATCH_KEY_MAX,
-               "a batch holds what a run holds");
+static_assert((int)PACKED_VALUE_MAX == STORED_COMPRESSED_MAX &&
+                  (int)RUN_KEY_MAX == ROW_BATCH_KEY_MAX,
+              "a batch holds what a run holds");
 
 struct packed_value {
     bool is_compressed, is_spilled, has_dictionary;

@@ -17,8 +17,8 @@ struct set {
     struct line ways[WAYS]; /* the one that was used last is first */
 };
 
-static _Thread_local struct set *sets;
-static _Thread_local uint64_t added_lines;
+static thread_local struct set *sets;
+static thread_local uint64_t added_lines;
 static pthread_key_t memory_key;
 static int key_error;
 

@@ -23,7 +23,7 @@ struct lookup {
 };
 
 /* What runs_prefetch() has found. The version of a reader's view is unique in the process. */
-static _Thread_local struct result {
+static thread_local struct result {
     uint64_t version;
     int32_t index; /* in the block; -1: no run has the key */
     uint32_t key_len;

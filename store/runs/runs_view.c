@@ -8,8 +8,8 @@
 
 #include <stdlib.h>
 
-_Static_assert((int)RUNS_TABLES == (int)LMDB_META, "the databases before LMDB_META are tables");
-_Static_assert((int)RUNS_MIXED_TABLES == (int)LMDB_COLLECTIONS, "the last table has no B-tree");
+static_assert((int)RUNS_TABLES == (int)LMDB_META, "the databases before LMDB_META are tables");
+static_assert((int)RUNS_MIXED_TABLES == (int)LMDB_COLLECTIONS, "the last table has no B-tree");
 
 /* The first row at or after a key. There must be one. */
 static int seek_row(struct runs_view *v, enum lmdb_db db, struct slice from, struct slice *key,

@@ -309,7 +309,7 @@ static int recognise(struct vnode *v, const struct vnode_conf *conf,
                      const struct vnode_expected *expected, struct vnode_opened *found)
 {
     struct vnode_meta *meta = &v->work.meta;
-    static _Thread_local struct log_limit limit; /* a copied directory has a line for each vnode */
+    static thread_local struct log_limit limit; /* a copied directory has a line for each vnode */
     const char *what = NULL, *const copy = "its file is a copy";
     uint64_t inode, birth_ns, commits = lmdb_env_commits(v->env);
     int err = lmdb_env_identity(v->env, &inode, &birth_ns);

@@ -64,7 +64,7 @@ struct vnode_meta {
     uint32_t standing, timed;
     uint64_t check;
 };
-_Static_assert(sizeof(struct vnode_meta) == 72, "meta layout");
+static_assert(sizeof(struct vnode_meta) == 72, "meta layout");
 
 /* What the flush thread is asked to do with a vnode. */
 enum {

@@ -4,7 +4,6 @@
 
 #include "core/limits.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct least_question {

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_TESTS_GOSSIP_DATACENTERS_H
 #define CLOCKWISE_TESTS_GOSSIP_DATACENTERS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Run every scenario with `runs` seeds, starting at `seed`. Prints the first failure of each. */

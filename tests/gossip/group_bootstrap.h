@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_TESTS_GOSSIP_GROUP_BOOTSTRAP_H
 #define CLOCKWISE_TESTS_GOSSIP_GROUP_BOOTSTRAP_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Run each scenario with `runs` seeds from `seed` on (the random faults with ten times as many), and print the results. False if one has failed. */

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_TESTS_GOSSIP_UPGRADE_H
 #define CLOCKWISE_TESTS_GOSSIP_UPGRADE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Run `runs` seeds, starting at `seed`. Prints the first failure. */

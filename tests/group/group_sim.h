@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_TESTS_GROUP_GROUP_SIM_H
 #define CLOCKWISE_TESTS_GROUP_GROUP_SIM_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Later runs have READONLY clients instead of the usual ones. */

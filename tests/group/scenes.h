@@ -3,7 +3,6 @@
 #ifndef CLOCKWISE_TESTS_GROUP_SCENES_H
 #define CLOCKWISE_TESTS_GROUP_SCENES_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum scene_needs {

@@ -21,7 +21,6 @@
 #include "ipc/loop.h"
 
 #include <signal.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #define LOAD_ENDPOINTS    32

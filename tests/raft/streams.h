@@ -7,8 +7,6 @@
 
 #include "base/rand.h"
 
-#include <stdbool.h>
-
 enum random_stream {
     RANDOM_RUN, /* the configuration, and staged faults */
     RANDOM_FAULTS,

@@ -3,7 +3,6 @@
 
 #include "base/check.h"
 
-#include <stdbool.h>
 #include <stdlib.h>
 
 struct slot {

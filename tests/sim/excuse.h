@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_TESTS_SIM_EXCUSE_H
 #define CLOCKWISE_TESTS_SIM_EXCUSE_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* The name, what is counted, and why it is excused. */

@@ -286,7 +286,7 @@ static void misjudge(struct sim *s, const struct event *e)
 
 void fault_start(struct sim *s)
 {
-    _Static_assert((int)FAULT_KINDS <= (int)SIM_FAULTS, "a weight for each kind");
+    static_assert((int)FAULT_KINDS <= (int)SIM_FAULTS, "a weight for each kind");
     if (s->rolling)
         sim_after(s, sim_range(s, MS(1), SEC(1)), roll, NULL, 0, 0);
     if (s->calm || s->aimed)

@@ -10,9 +10,9 @@
 static const uint8_t *dc_of_port;
 static unsigned own_dc;
 static uint16_t relay_port;
-static __typeof__(connect) *real_connect;
-static __typeof__(sendto) *real_sendto;
-static __typeof__(recvfrom) *real_recvfrom;
+static typeof(connect) *real_connect;
+static typeof(sendto) *real_sendto;
+static typeof(recvfrom) *real_recvfrom;
 
 __attribute__((constructor)) static void start(void)
 {

@@ -13,7 +13,6 @@
 #include <arpa/inet.h>
 #include <fcntl.h>
 #include <netinet/in.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -65,7 +64,7 @@ static inline ssize_t wan_send_as(int fd, uint16_t port, struct sockaddr_in to, 
                                   size_t len, int flags)
 {
     struct in_pktinfo source = {.ipi_spec_dst.s_addr = htonl(wan_host_of_port(port))};
-    _Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof source)] = {0};
+    alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof source)] = {0};
     struct iovec part = {(void *)data, len};
     struct msghdr m = {.msg_name = &to,
                        .msg_namelen = sizeof to,

@@ -8,7 +8,6 @@
 #ifndef CLOCKWISE_TOOLS_COORDINATION_GUARD_H
 #define CLOCKWISE_TOOLS_COORDINATION_GUARD_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_TOOLS_TOP_SCREEN_H
 #define CLOCKWISE_TOOLS_TOP_SCREEN_H
 
-#include <stdbool.h>
 #include <termios.h>
 
 struct screen {

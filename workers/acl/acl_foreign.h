@@ -6,8 +6,6 @@
 
 #include "base/slice.h"
 
-#include <stdbool.h>
-
 /* Both take a name in lower case. A command's name may be "container|subcommand". */
 bool acl_foreign_command(struct slice name);
 bool acl_foreign_category(struct slice name);

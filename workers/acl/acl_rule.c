@@ -196,7 +196,7 @@ static const char *database_rule(struct acl_user *u, struct slice list)
     uint64_t databases = 0;
     size_t at = 0;
 
-    _Static_assert(LIMIT_DATABASES < 63, "no list is ACL_ALL_DATABASES");
+    static_assert(LIMIT_DATABASES < 63, "no list is ACL_ALL_DATABASES");
     do {
         size_t start = at;
         uint64_t number = 0;

@@ -219,7 +219,7 @@ static void send_shares(struct conn *conn, const struct read_run *run)
     const struct engine *e = conn->clients->engine;
     uint16_t first[LIMIT_WORKERS];
 
-    _Static_assert(LIMIT_SHARDS <= LIMIT_WORKERS, "an owner is a worker or a shard");
+    static_assert(LIMIT_SHARDS <= LIMIT_WORKERS, "an owner is a worker or a shard");
     memset(first, 0xff, sizeof first);
     for (uint32_t i = run->count; i-- > 0;) {
         conn->batch->reads[i].next = first[run->owners[i]];

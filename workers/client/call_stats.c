@@ -7,10 +7,10 @@
 
 #include <stdio.h>
 
-_Static_assert(COMMAND_MOST <= 64 * ACL_COMMAND_WORDS, "users have too few bits for commands");
-_Static_assert(COMMAND_MOST <= ACTIVITY_COMMANDS, "too many commands");
-_Static_assert(ACTIVITY_COMMANDS + COMMAND_REFUSED_MOST <= LIMIT_REFUSAL_KINDS, "too few bits");
-_Static_assert(PENDING_TEXT == ACTIVITY_TEXT, "both hold the beginning of an argument");
+static_assert(COMMAND_MOST <= 64 * ACL_COMMAND_WORDS, "users have too few bits for commands");
+static_assert(COMMAND_MOST <= ACTIVITY_COMMANDS, "too many commands");
+static_assert(ACTIVITY_COMMANDS + COMMAND_REFUSED_MOST <= LIMIT_REFUSAL_KINDS, "too few bits");
+static_assert(PENDING_TEXT == ACTIVITY_TEXT, "both hold the beginning of an argument");
 
 static void remember(const struct call *call, struct pending *p)
 {

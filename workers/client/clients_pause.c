@@ -3,6 +3,8 @@
 
 #include "workers/client/call.h"
 
+#include <stdckdint.h>
+
 /* Rare: so a walk over all is no matter. They go on in the next turn of the loop's tasks. */
 static void apply(struct clients *c)
 {
@@ -31,8 +33,7 @@ void clients_pause(struct clients *c, uint64_t ms, bool writes_only)
     uint64_t until_us;
 
     /* As in Redis, a pause is never made shorter or weaker by another one. */
-    if (__builtin_mul_overflow(ms, 1000, &until_us) ||
-        __builtin_add_overflow(until_us, c->engine->now_us, &until_us))
+    if (ckd_mul(&until_us, ms, 1000) || ckd_add(&until_us, until_us, c->engine->now_us))
         until_us = UINT64_MAX;
     c->pause_all |= !writes_only;
     if (until_us > c->pause_until_us)

@@ -242,7 +242,7 @@ struct conn {
     uint8_t database; /* as selected; it changes only while no request is in flight */
     /* Bit d: a request to database d has timed out while the unread commands waited behind it. */
     uint16_t timed_out;
-    _Static_assert(LIMIT_DATABASES <= 16, "timed_out has a bit for each database");
+    static_assert(LIMIT_DATABASES <= 16, "timed_out has a bit for each database");
     uint64_t timed_out_us; /* the earliest of these timeouts */
     uint32_t path;         /* of its requests in flight: enum conn_path */
     struct group_pipeline order;

@@ -6,7 +6,6 @@
 #include "shm/counter.h"
 #include "shm/datacenter_stats.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Counted by the client side of one worker. Written by its thread alone; the engine may copy it to

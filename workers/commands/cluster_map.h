@@ -9,7 +9,7 @@
 #define CLUSTER_MAP_ID      41 /* 40 hex digits and a final 0 */
 #define CLUSTER_MAP_WORKERS (LIMIT_MEMBERS * LIMIT_WORKERS)
 
-_Static_assert(LIMIT_SHARDS <= LIMIT_PARTITIONS, "the map has room for all shards");
+static_assert(LIMIT_SHARDS <= LIMIT_PARTITIONS, "the map has room for all shards");
 
 /* Who serves each partition, as lists by worker. A worker's index is member * LIMIT_WORKERS + worker. If database 0 has
  * shards, they take the place of the partitions, in the order of their slots. */

@@ -15,7 +15,7 @@ typedef unsigned long long ull;
 
 /* --- SLOWLOG --- */
 
-_Static_assert(ACTIVITY_SLOW * sizeof(struct activity_slow) < LIMIT_OBJECT, "a log fits a message");
+static_assert(ACTIVITY_SLOW * sizeof(struct activity_slow) < LIMIT_OBJECT, "a log fits a message");
 
 /* The word is how many are wanted. The entries as they lie in memory: workers of a node are of one build. */
 void spread_slowlog_get(struct clients *c, uint64_t asker, struct slice words,

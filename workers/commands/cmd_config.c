@@ -484,7 +484,7 @@ static uint32_t set_step(const struct call *call, const void *request, struct gr
     const struct request *r = request;
     uint32_t argc = 2;
 
-    _Static_assert(2 + 2 * DATA_CONFIG_KEYS <= DATABASE_STEP_ARGS, "all settings fit");
+    static_assert(2 + 2 * DATA_CONFIG_KEYS <= DATABASE_STEP_ARGS, "all settings fit");
     argv[0] = slice_str("cw.database");
     argv[1] = slice_str("set");
     for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {

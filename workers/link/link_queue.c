@@ -9,7 +9,7 @@
 
 #define RUN_BYTES (256u << 10) /* a run ends with the frame that reaches this size */
 
-_Static_assert(LIMIT_GROUP_MESSAGE + 64 <= LIMIT_FRAME, "a group's message fits into a frame");
+static_assert(LIMIT_GROUP_MESSAGE + 64 <= LIMIT_FRAME, "a group's message fits into a frame");
 
 static size_t limit_of(const struct msg *m)
 {

@@ -3,7 +3,6 @@
 #ifndef CLOCKWISE_WORKERS_LINK_ROUND_TRIP_H
 #define CLOCKWISE_WORKERS_LINK_ROUND_TRIP_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define ROUND_TRIP_SAMPLES 8

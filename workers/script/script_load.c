@@ -14,9 +14,9 @@
 
 #define PRERELEASE_OPCODE 246
 
-_Static_assert(CATALOG_LIBRARY_BYTES >> 20 == 32 && CATALOG_FUNCTIONS_MAX / 1000 == 100 &&
-                   CATALOG_TEXT_MAX >> 20 == 8 && CATALOG_REGISTER_NAME_MAX >> 10 == 1,
-               "the errors name these limits");
+static_assert(CATALOG_LIBRARY_BYTES >> 20 == 32 && CATALOG_FUNCTIONS_MAX / 1000 == 100 &&
+                  CATALOG_TEXT_MAX >> 20 == 8 && CATALOG_REGISTER_NAME_MAX >> 10 == 1,
+              "the errors name these limits");
 
 struct budget {
     const struct script_load *load;

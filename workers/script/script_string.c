@@ -9,7 +9,7 @@
 
 #include <string.h>
 
-_Static_assert(LUA_VERSION_NUM == 501, "the structures below are those of Lua 5.1");
+static_assert(LUA_VERSION_NUM == 501, "the structures below are those of Lua 5.1");
 
 enum {
     FULLY_HASHED_BYTES = 31, /* Lua's own hash reads all of these */

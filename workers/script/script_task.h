@@ -4,8 +4,6 @@
 #ifndef CLOCKWISE_WORKERS_SCRIPT_SCRIPT_TASK_H
 #define CLOCKWISE_WORKERS_SCRIPT_SCRIPT_TASK_H
 
-#include <stdbool.h>
-
 struct script_task;
 
 /* The thread writes to wake_fd, a borrowed eventfd, whenever the task stops being away. NULL without

@@ -17,7 +17,7 @@ static const struct command commands[] = {
 #undef X
 };
 
-_Static_assert(sizeof commands / sizeof *commands <= COMMAND_MOST, "too many commands");
+static_assert(sizeof commands / sizeof *commands <= COMMAND_MOST, "too many commands");
 
 static bool is_sub[sizeof commands / sizeof *commands];
 

@@ -335,7 +335,7 @@ struct request {
     } u;
 };
 
-_Static_assert(LIMIT_WORKERS - 1 <= UINT8_MAX, "a worker's index fits into request.worker");
+static_assert(LIMIT_WORKERS - 1 <= UINT8_MAX, "a worker's index fits into request.worker");
 
 #define TABLE_IN_LINE (COORD_NOWHERE - 1)
 

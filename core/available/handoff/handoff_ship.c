@@ -27,7 +27,7 @@ enum {
 #define LANES    (LIMIT_DATACENTERS - 1)
 #define NO_ENTRY UINT16_MAX
 
-_Static_assert(2 * HANDOFF_REMOTE_IN_FLIGHT < NO_ENTRY, "entries are numbers of 16 bits");
+static_assert(2 * HANDOFF_REMOTE_IN_FLIGHT < NO_ENTRY, "entries are numbers of 16 bits");
 
 enum entry_state { ENTRY_FREE, ENTRY_QUEUED, ENTRY_IN_FLIGHT, ENTRY_OUTDATED };
 

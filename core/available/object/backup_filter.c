@@ -12,7 +12,7 @@ enum {
     PROBES = 32, /* beyond these a checksum replaces another, whose object is only sent again */
 };
 
-_Static_assert((int)OBJECT_HEAD <= (int)STORED_PLAIN_PREFIX, "a checksum is never compressed");
+static_assert((int)OBJECT_HEAD <= (int)STORED_PLAIN_PREFIX, "a checksum is never compressed");
 
 int backup_filter_begin(struct buf *out, size_t page_bytes, const struct position *end)
 {

@@ -11,7 +11,7 @@
 enum { TEXT_FORMAT = 2, TEXT_HEAD = 1 + 4 + 8, TEXT_SUM = 4 };
 #define TEXT_BYTES_MAX (TEXT_HEAD + CAUSAL_BYTES_MAX + TEXT_SUM)
 
-_Static_assert((TEXT_BYTES_MAX + 2) / 3 * 4 <= LIMIT_CONTEXT_TEXT, "a full context must fit");
+static_assert((TEXT_BYTES_MAX + 2) / 3 * 4 <= LIMIT_CONTEXT_TEXT, "a full context must fit");
 
 int dot_compare(struct dot a, struct dot b)
 {

@@ -8,7 +8,6 @@
 #ifndef CLOCKWISE_CORE_HLC_H
 #define CLOCKWISE_CORE_HLC_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* A remote stamp further ahead of the wall clock than this is not adopted: one node with a clock in

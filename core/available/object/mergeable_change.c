@@ -7,6 +7,8 @@
 #include "core/available/object/hlc.h"
 #include "core/planted.h"
 
+#include <stdckdint.h>
+
 /* Removing. */
 
 /* The cells of an entry of a paged state come without their actors. */
@@ -378,9 +380,8 @@ static bool as_integer(const struct mergeable *s, struct mergeable_range cells,
                               .run = own_run(s, cells, MERGEABLE_INTEGER_RUN)};
     return s->type != MERGEABLE_ZSET && !has_float_run(s, cells) &&
            (old == NULL || number_parse_int64(*old, &from)) && number_parse_int64(result, &to) &&
-           !__builtin_sub_overflow(to, from, &step) &&
-           !__builtin_add_overflow(out->run != NULL ? out->run->total.integer : 0, step,
-                                   &out->total.integer);
+           !ckd_sub(&step, to, from) &&
+           !ckd_add(&out->total.integer, out->run != NULL ? out->run->total.integer : 0, step);
 }
 
 static bool as_float(const struct mergeable *s, struct mergeable_range cells,

@@ -8,6 +8,8 @@
 #include "base/varint.h"
 #include "core/planted.h"
 
+#include <stdckdint.h>
+
 double mergeable_score(struct slice bytes)
 {
     uint64_t bits = load_le64(bytes.data);
@@ -65,9 +67,9 @@ static bool add_integers(const struct mergeable *s, struct mergeable_range cells
 
         if (c->kind != MERGEABLE_INTEGER_RUN || !mergeable_is_live(c))
             continue;
-        if (__builtin_add_overflow(*sum, c->total.integer, sum))
+        if (ckd_add(sum, *sum, c->total.integer))
             wraps += c->total.integer > 0 ? 1 : -1;
-        if (!COORD_BUG(RESET_IGNORED) && __builtin_sub_overflow(*sum, c->reset.integer, sum))
+        if (!COORD_BUG(RESET_IGNORED) && ckd_sub(sum, *sum, c->reset.integer))
             wraps += c->reset.integer > 0 ? -1 : 1;
     }
     return wraps == 0;

@@ -46,4 +46,4 @@ uint64_t object_lifetime_peek(struct slice encoded, struct slice key, struct obj
     return object_lifetime_of_sibling(p[3], expiry_ms);
 }
 
-_Static_assert(LIMIT_VECTOR < 0x80, "the vector's count is one byte");
+static_assert(LIMIT_VECTOR < 0x80, "the vector's count is one byte");

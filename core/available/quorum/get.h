@@ -33,7 +33,6 @@
 #include "core/available/quorum/liveness.h"
 #include "core/limits.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 enum get_target_state {

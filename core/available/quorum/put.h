@@ -28,7 +28,6 @@
 #include "core/available/quorum/liveness.h"
 #include "core/limits.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define PUT_NOBODY UINT8_MAX

@@ -15,9 +15,9 @@
 
 #include <stdlib.h>
 
-_Static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DATA_SET &&
-                   MERGEABLE_ZSET == (int)DATA_ZSET && MERGEABLE_HASH == (int)DATA_HASH,
-               "the types are converted by casts");
+static_assert(MERGEABLE_STRING == (int)DATA_STRING && MERGEABLE_SET == (int)DATA_SET &&
+                  MERGEABLE_ZSET == (int)DATA_ZSET && MERGEABLE_HASH == (int)DATA_HASH,
+              "the types are converted by casts");
 
 /* What a command counts against LIMIT_DATA_READ for each inline cell. */
 enum { COMMAND_COST = 4 };

@@ -1,7 +1,7 @@
 /* A small collection, whose items are in its head row. Pure. */
 #include "core/linearizable/collection/collection_impl.h"
 
-_Static_assert(COLLECTION_INLINE_BYTES <= DATA_CHUNK, "the items fit an inline value");
+static_assert(COLLECTION_INLINE_BYTES <= DATA_CHUNK, "the items fit an inline value");
 
 /* Skip a field without an expiry whose two lengths take one byte each, as most do. */
 static bool skip_short_field(struct slice *rest)

@@ -3,6 +3,8 @@
 #include "base/real.h"
 #include "core/linearizable/collection/collection_call.h"
 
+#include <stdckdint.h>
+
 static bool open_hash(struct data_call *call, struct collection *hash)
 {
     return collection_open(call, 1, DATA_HASH, hash);
@@ -167,7 +169,7 @@ void data_cmd_hincrby(struct data_call *call)
 
     if (!number_parse_int64(counter.value, &value)) {
         data_call_error(call, "ERR hash value is not an integer");
-    } else if (__builtin_add_overflow(value, increment, &value)) {
+    } else if (ckd_add(&value, value, increment)) {
         data_call_error(call, "ERR increment or decrement would overflow");
     } else {
         call->txn->increments = true;

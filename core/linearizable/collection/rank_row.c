@@ -14,8 +14,8 @@
 #define SCORES_FIXED    10 /* bytes of base, shift and width */
 #define SCORES_MAX      (SCORES_FIXED + 8 * RANK_TREE_LEAF)
 
-_Static_assert(RANK_TREE_LEAF <= 3 * RANK_TREE_BRANCH, "a leaf fits NODE_BYTES_MAX");
-_Static_assert(NODE_BYTES_MAX + SCORES_MAX <= RANK_ROW_BYTES, "a node fits its row");
+static_assert(RANK_TREE_LEAF <= 3 * RANK_TREE_BRANCH, "a leaf fits NODE_BYTES_MAX");
+static_assert(NODE_BYTES_MAX + SCORES_MAX <= RANK_ROW_BYTES, "a node fits its row");
 
 static uint8_t *store_id(uint8_t *p, uint64_t id, uint64_t previous)
 {
@@ -251,7 +251,7 @@ static inline bool search_row(struct slice row, double score, struct scored_row 
 }
 
 /* A number that starts among the entries ends within the row. */
-_Static_assert(SCORES_FIXED >= VARINT_MAX, "the scores pad the entries");
+static_assert(SCORES_FIXED >= VARINT_MAX, "the scores pad the entries");
 
 __attribute__((always_inline)) static inline uint64_t next_id(struct scored_row *r,
                                                               uint64_t previous)
@@ -339,7 +339,7 @@ bool rank_row_edit_branch(struct rank_row *row, const struct rank_edit *edit,
     entry->id = find_child(&r, &passed);
     entry->count -= passed;
     if (r.lower < r.len) {
-        _Static_assert(RANK_TREE_LEAF < 0x80, "the count of a leaf is one byte");
+        static_assert(RANK_TREE_LEAF < 0x80, "the count of a leaf is one byte");
         size_t at = (size_t)(r.in.p - row->bytes);
 
         entry->count = next_number(&r);

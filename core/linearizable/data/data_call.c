@@ -19,7 +19,7 @@
 #define LONG_KEY    "ERR key exceeds maximum allowed size (65536 bytes)"
 #define LONG_VALUE  "ERR string exceeds maximum allowed size (8388608 bytes)"
 #define LONG_STRING "ERR string exceeds maximum allowed size (536870912 bytes)"
-_Static_assert(LIMIT_KEY == 65536 && LIMIT_VALUE == 8388608 && LIMIT_STRING == 536870912, "texts");
+static_assert(LIMIT_KEY == 65536 && LIMIT_VALUE == 8388608 && LIMIT_STRING == 536870912, "texts");
 
 /* By line of the table. The leader's argument of CMD_FILTERS_KEYS counts toward the arity. */
 static const struct data_command commands[] = {

@@ -5,6 +5,8 @@
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_call.h"
 
+#include <stdckdint.h>
+
 #define BAD_OFFSET "ERR bit offset is not an integer or out of range"
 
 /* Parse a bit offset. For BITFIELD, `width` is not 0 and "#n" means n * width. */
@@ -401,7 +403,7 @@ static int64_t wrap(const struct field *field, uint64_t bits)
 static bool new_value(const struct field *field, int64_t old, int64_t *value)
 {
     int64_t max = field_max(field), min = field->is_signed ? -max - 1 : 0, sum;
-    bool carried = __builtin_add_overflow(field->verb == FIELD_SET ? 0 : old, field->operand, &sum);
+    bool carried = ckd_add(&sum, field->verb == FIELD_SET ? 0 : old, field->operand);
     /* Redis reads a negative operand of an unsigned SET as a large unsigned number. */
     bool too_high = carried ? field->operand > 0
                             : sum > max || (sum < 0 && field->verb == FIELD_SET && min == 0);

@@ -4,6 +4,8 @@
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_call.h"
 
+#include <stdckdint.h>
+
 /* The text of a counter. An absent key counts as 0. A string that is too long to be a number is not
  * read: it comes back empty, which no parser accepts. */
 static struct slice counter_text(struct data_call *call, const struct data_key *key)
@@ -26,7 +28,7 @@ static void add_integer(struct data_call *call, int64_t increment)
         data_call_error(call, DATA_NOT_INTEGER);
         return;
     }
-    if (__builtin_add_overflow(value, increment, &value)) {
+    if (ckd_add(&value, value, increment)) {
         data_call_error(call, "ERR increment or decrement would overflow");
         return;
     }

@@ -7,10 +7,12 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_event.h"
 
+#include <stdckdint.h>
+
 #define EVENTS_MAX 63 /* letters, as in the configuration file */
 
-_Static_assert(DATA_CONFIG_TEXT >= AMOUNT_TEXT && DATA_CONFIG_TEXT >= DATA_EVENT_TEXT,
-               "every value fits");
+static_assert(DATA_CONFIG_TEXT >= AMOUNT_TEXT && DATA_CONFIG_TEXT >= DATA_EVENT_TEXT,
+              "every value fits");
 
 static const char *const names[DATA_CONFIG_KEYS] = {
     [DATA_CONFIG_MAXMEMORY] = "maxmemory",
@@ -60,8 +62,7 @@ static bool parse_memory(struct slice text, uint64_t *bytes)
         return false;
     size_t unit = find_word(slice_of(text.data + digits, text.len - digits), units, count);
 
-    return unit < count && !__builtin_mul_overflow(*bytes, factors[unit], bytes) &&
-           *bytes <= INT64_MAX;
+    return unit < count && !ckd_mul(bytes, *bytes, factors[unit]) && *bytes <= INT64_MAX;
 }
 
 static bool parse_staleness(struct slice text, uint64_t *ms)

@@ -7,7 +7,7 @@
 static const char letters[] = "g$lshzxetdnKEm";
 #define ALL_CLASSES ((1u << 10) - 1)
 
-_Static_assert(sizeof letters <= DATA_EVENT_TEXT, "all letters fit");
+static_assert(sizeof letters <= DATA_EVENT_TEXT, "all letters fit");
 
 uint32_t data_event_bit(char letter)
 {

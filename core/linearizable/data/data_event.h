@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_CORE_DATA_DATA_EVENT_H
 #define CLOCKWISE_CORE_DATA_DATA_EVENT_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define DATA_EVENT_TEXT 16 /* bytes of the longest normalized setting, with the final 0 */

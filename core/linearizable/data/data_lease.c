@@ -13,7 +13,7 @@
     }
 #define FIELD_COUNT 7
 
-_Static_assert(LIMIT_LEASE_KEYS == 10000 && LIMIT_LEASE_NAMES == 4194304, "as the error says");
+static_assert(LIMIT_LEASE_KEYS == 10000 && LIMIT_LEASE_NAMES == 4194304, "as the error says");
 
 struct slice data_lease_table(struct data_row_key *key, enum data_lease_table table)
 {

@@ -5,6 +5,8 @@
 #include "base/number.h"
 #include "core/linearizable/data/data_call.h"
 
+#include <stdckdint.h>
+
 #define SCAN_COUNT 10
 
 bool data_options_time_unit(struct slice word, enum data_time_unit *unit)
@@ -28,8 +30,8 @@ int data_options_time(struct slice text, enum data_time_unit unit, bool positive
 
     if (!number_parse_int64(text, &value))
         return -ERR_FORMAT;
-    if ((positive && value <= 0) || __builtin_mul_overflow(value, scale, &value) ||
-        __builtin_add_overflow(value, base_ms, time_ms))
+    if ((positive && value <= 0) || ckd_mul(&value, value, scale) ||
+        ckd_add(time_ms, value, base_ms))
         return -ERR_LIMIT;
     return 0;
 }

@@ -18,7 +18,7 @@
 #define HEAD_HAS_EXTENTS     HEAD_HAS_BYTES /* in a string's head */
 #define HEAD_HAS_FIELD_TIMES 0x20
 
-_Static_assert(LIMIT_STRING / DATA_EXTENT < UINT16_MAX, "a head can count its extents");
+static_assert(LIMIT_STRING / DATA_EXTENT < UINT16_MAX, "a head can count its extents");
 
 #define STATE_FIELDS(s)                                                                            \
     {                                                                                              \

@@ -546,7 +546,7 @@ void data_begin(struct data_txn *txn, const struct data_keyspace *keyspace, stru
     uint64_t now_ms = keyspace->now_ms(keyspace->context);
 
     ASSERT(now_ms <= INT64_MAX);
-    _Static_assert(offsetof(struct data_txn, state) == 0, "load_state() sets the first member");
+    static_assert(offsetof(struct data_txn, state) == 0, "load_state() sets the first member");
     memset((char *)txn + sizeof txn->state, 0, sizeof *txn - sizeof txn->state);
     txn->read_limit = keyspace->lender != NULL ? LIMIT_DATA_READ : UINT64_MAX;
     txn->keyspace = keyspace;

@@ -6,7 +6,6 @@
 #ifndef CLOCKWISE_CORE_GEO_GEO_H
 #define CLOCKWISE_CORE_GEO_GEO_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

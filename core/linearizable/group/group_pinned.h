@@ -15,10 +15,10 @@ enum {
     GROUP_PINNED_REPORT_TABLE = 9
 };
 
-_Static_assert(DATA_STATE_MAX <= GROUP_PINNED_BYTES &&
-                   VARINT_RECORD_MAX(data_split) <= GROUP_PINNED_BYTES,
-               "the state row and the split row can be pinned");
-_Static_assert(GROUP_SLOTS_BYTES <= GROUP_PINNED_BYTES, "the slots can be pinned");
+static_assert(DATA_STATE_MAX <= GROUP_PINNED_BYTES &&
+                  VARINT_RECORD_MAX(data_split) <= GROUP_PINNED_BYTES,
+              "the state row and the split row can be pinned");
+static_assert(GROUP_SLOTS_BYTES <= GROUP_PINNED_BYTES, "the slots can be pinned");
 
 static inline struct slice group_pinned_key(size_t index)
 {

@@ -230,13 +230,13 @@ static void grant(struct data_call *call)
     struct data_txn *txn = call->txn;
     int64_t ttl_ms;
 
-    _Static_assert(LIMIT_LEASE_MS == 2592000000, "as the error says");
+    static_assert(LIMIT_LEASE_MS == 2592000000, "as the error says");
     if (!data_call_integer_in(call, 2, 1, LIMIT_LEASE_MS,
                               "ERR the time of a lease must be from 1 to 2592000000 ms (30 days)",
                               &ttl_ms))
         return;
     if (txn->state.leases >= LIMIT_LEASES) {
-        _Static_assert(LIMIT_LEASES == 100000, "text");
+        static_assert(LIMIT_LEASES == 100000, "text");
         data_call_limit(call, "ERR too many leases (at most 100000 per database)");
         return;
     }

@@ -81,7 +81,7 @@ static bool parse_lock(struct data_call *call, struct lock_options *options)
         else if (!data_call_timeout_ms(call, i + 1, &options->wait_ms))
             return false;
     }
-    _Static_assert(LIMIT_LOCK_VALUE == 65536 && LIMIT_LEASE_LOCKS == 10000, "texts");
+    static_assert(LIMIT_LOCK_VALUE == 65536 && LIMIT_LEASE_LOCKS == 10000, "texts");
     return options->value.len <= LIMIT_LOCK_VALUE ||
            data_call_limit(call,
                            "ERR the value of a lock exceeds maximum allowed size (65536 bytes)");

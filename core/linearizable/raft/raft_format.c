@@ -13,10 +13,10 @@
 #define CONFIG_HEAD_BYTES 17
 #define MEMBER_BYTES      (NODE_ID_BYTES + 9)
 
-_Static_assert(RAFT_ENTRY_OVERHEAD >= 1 + 3 * VARINT_MAX, "an entry's head fits");
+static_assert(RAFT_ENTRY_OVERHEAD >= 1 + 3 * VARINT_MAX, "an entry's head fits");
 /* NOLINTNEXTLINE(misc-redundant-expression) */
-_Static_assert(RAFT_CONFIG_BYTES == CONFIG_HEAD_BYTES + LIMIT_RAFT_MEMBERS * MEMBER_BYTES,
-               "the largest configuration fits");
+static_assert(RAFT_CONFIG_BYTES == CONFIG_HEAD_BYTES + LIMIT_RAFT_MEMBERS * MEMBER_BYTES,
+              "the largest configuration fits");
 
 size_t raft_entry_encode(const struct raft_entry *entry, uint8_t *out)
 {

@@ -215,7 +215,7 @@ struct raft {
     struct raft_leader leader;
 };
 
-_Static_assert(LIMIT_RAFT_MEMBERS <= 32, "a member has a bit in `grants`");
+static_assert(LIMIT_RAFT_MEMBERS <= 32, "a member has a bit in `grants`");
 
 static inline void *raft_send_context(const struct raft *r)
 {

@@ -5,8 +5,8 @@
 #include "core/linearizable/raft/raft_format.h"
 
 #define MESSAGE(name, number, text)                                                                \
-    _Static_assert(offsetof(struct raft_msg_##name, term) == offsetof(struct raft_header, term),   \
-                   #name " begins with the header");
+    static_assert(offsetof(struct raft_msg_##name, term) == offsetof(struct raft_header, term),    \
+                  #name " begins with the header");
 #include "core/linearizable/raft/raft_msg.def"
 
 struct raft_header raft_msg_header(const struct raft_msg *m)

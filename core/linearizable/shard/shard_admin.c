@@ -28,7 +28,7 @@ static const char *const failures[] = {
         "clients flushed or wrote faster than it copied: repeat the command\r\n",
     [DATA_SPLIT_NO_ATTEMPTS] = "-ERR too many attempts to shard this database have failed\r\n"};
 
-_Static_assert(sizeof failures / sizeof *failures == DATA_SPLIT_FAILURES, "each has a text");
+static_assert(sizeof failures / sizeof *failures == DATA_SPLIT_FAILURES, "each has a text");
 
 enum admin_state { ADMIN_DUE, ADMIN_ANNOUNCING, ADMIN_WAITING, ADMIN_POLLING };
 

@@ -10,7 +10,6 @@
 #ifndef CLOCKWISE_CORE_SHARD_SHARD_BUDGET_H
 #define CLOCKWISE_CORE_SHARD_SHARD_BUDGET_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /*   NONE ──► HELD ──► OVERDRAFT

@@ -11,7 +11,7 @@
 /* What a transaction itself counts. It is a constant, so that a changed field does not change the simulator's seeds. */
 #define TXN_BYTES 2688
 
-_Static_assert(sizeof(struct shard_txn) <= TXN_BYTES, "the budget covers a transaction");
+static_assert(sizeof(struct shard_txn) <= TXN_BYTES, "the budget covers a transaction");
 
 /* A written byte is in the view, the effects, the change records, an intent and a session. */
 #define WRITE_COPIES 6

@@ -77,9 +77,9 @@ void shard_report_add(struct data_txn *txn, struct slice payload, struct resp_ou
         data_txn_put(txn, shard_intent_table(&key, SHARD_TABLE_TORN), lists, 2);
 }
 
-_Static_assert((int)SHARD_TABLE_REPORT == GROUP_PINNED_REPORT_TABLE &&
-                   SHARD_REPORT_MAX <= GROUP_PINNED_BYTES,
-               "the report is a pinned row");
+static_assert((int)SHARD_TABLE_REPORT == GROUP_PINNED_REPORT_TABLE &&
+                  SHARD_REPORT_MAX <= GROUP_PINNED_BYTES,
+              "the report is a pinned row");
 
 void shard_report_status(const struct group_replica *r, struct group_recovery_status *out)
 {

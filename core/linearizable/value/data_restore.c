@@ -72,7 +72,7 @@ static void save_restore(struct data_txn *txn, struct restore *r)
     uint8_t bytes[sizeof *r];
     struct slice value = slice_of(bytes, r->audit_key != 0 ? sizeof bytes : FIRST_FIELDS_BYTES);
 
-    _Static_assert(sizeof fields / sizeof *fields == sizeof *r / 8, "every field is listed");
+    static_assert(sizeof fields / sizeof *fields == sizeof *r / 8, "every field is listed");
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
         store_le64(bytes + 8 * i, *fields[i]);
     data_txn_put(txn, slice_of(restore_key, sizeof restore_key), &value, 1);

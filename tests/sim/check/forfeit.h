@@ -3,7 +3,6 @@
 #ifndef CLOCKWISE_TESTS_SIM_CHECK_FORFEIT_H
 #define CLOCKWISE_TESTS_SIM_CHECK_FORFEIT_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct sim;

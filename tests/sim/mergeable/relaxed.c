@@ -59,7 +59,7 @@ static const struct step races[] = {{"set a nx", "+OK"},
                                     {OPEN_WINDOW(LATER), ":2"}};
 enum { RACES = sizeof races / sizeof races[0] };
 
-_Static_assert(ROWS + RACES < SIM_KEYS, "each check has a key of its own");
+static_assert(ROWS + RACES < SIM_KEYS, "each check has a key of its own");
 
 bool relaxed_run_script(void *worker, struct update_script *script)
 {

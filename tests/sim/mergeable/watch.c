@@ -7,14 +7,14 @@
 #include "core/available/update/update.h"
 
 // NOLINTBEGIN(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)
-__typeof__(coord_put_here) __real_coord_put_here, __wrap_coord_put_here;
-__typeof__(coord_put_after_read) __real_coord_put_after_read, __wrap_coord_put_after_read;
-__typeof__(large_command_result) __real_large_command_result, __wrap_large_command_result;
-__typeof__(large_patch_arrives) __real_large_patch_arrives, __wrap_large_patch_arrives;
-__typeof__(large_release_if_due) __real_large_release_if_due, __wrap_large_release_if_due;
-__typeof__(large_rewrite_step) __real_large_rewrite_step, __wrap_large_rewrite_step;
-__typeof__(large_write_own) __real_large_write_own, __wrap_large_write_own;
-__typeof__(update_execute) __real_update_execute, __wrap_update_execute;
+typeof(coord_put_here) __real_coord_put_here, __wrap_coord_put_here;
+typeof(coord_put_after_read) __real_coord_put_after_read, __wrap_coord_put_after_read;
+typeof(large_command_result) __real_large_command_result, __wrap_large_command_result;
+typeof(large_patch_arrives) __real_large_patch_arrives, __wrap_large_patch_arrives;
+typeof(large_release_if_due) __real_large_release_if_due, __wrap_large_release_if_due;
+typeof(large_rewrite_step) __real_large_rewrite_step, __wrap_large_rewrite_step;
+typeof(large_write_own) __real_large_write_own, __wrap_large_write_own;
+typeof(update_execute) __real_update_execute, __wrap_update_execute;
 
 static struct dot last_patch;
 

@@ -26,7 +26,7 @@ struct world {
     uint64_t saturated_us;
     int sent, scans, probes;
     struct msg_MERGE last[HINTS];
-    _Alignas(16) uint8_t memory[1 << 16];
+    alignas(16) uint8_t memory[1 << 16];
     struct handoff *h;
 };
 

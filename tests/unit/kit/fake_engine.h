@@ -277,7 +277,7 @@ static inline struct fake *fake_of(const void *protocol)
 /* NOLINTBEGIN(bugprone-reserved-identifier) */
 
 /* The compiler checks each wrapper against the function that it replaces. */
-#define WRAPS(name) __typeof__(name) __wrap_##name
+#define WRAPS(name) typeof(name) __wrap_##name
 
 WRAPS(coord_put);
 int __wrap_coord_put(struct coord *c, uint64_t token, const struct msg_PUT *put, uint64_t now_us,

@@ -35,7 +35,7 @@ static int value_whole(const uint64_t *value, size_t len)
     return len >= 16 && len == make_value(value[0], expected) && memcmp(value, expected, len) == 0;
 }
 
-static _Alignas(64) uint8_t memory[SLOT_BYTES(CAPACITY)];
+static alignas(64) uint8_t memory[SLOT_BYTES(CAPACITY)];
 static struct slot_pair *const local = (struct slot_pair *)memory;
 static uint64_t value[CAPACITY / 8], got[CAPACITY / 8];
 

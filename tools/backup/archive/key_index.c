@@ -318,7 +318,7 @@ struct indexed_key key_index_decode(const struct index_entry *entry)
 
 void key_index_insert(struct key_index_edit *e, const struct indexed_key *key)
 {
-    static _Thread_local uint8_t value[TYPE_AT + 1 + VARINT_MAX + LIMIT_KEY];
+    static thread_local uint8_t value[TYPE_AT + 1 + VARINT_MAX + LIMIT_KEY];
 
     ASSERT(key->key.len <= LIMIT_KEY);
     *store_le64(store_le64(value, key->digest), key->body_hash) = key->type;

@@ -88,7 +88,7 @@ static bool allocated(struct job *job, int rc)
 /* The first reason is kept. */
 static enum outcome needs_full_copy(struct source *s, struct slice why)
 {
-    static _Thread_local char reason[128];
+    static thread_local char reason[128];
 
     if (s->changes->why_full == NULL && s->old_count > 0) {
         snprintf(reason, sizeof reason, "%.*s", (int)why.len, (const char *)why.data);
@@ -449,7 +449,7 @@ static enum outcome try_point(struct source *s)
 
 bool row_changes_copy(struct job *job, struct changes *changes)
 {
-    static _Thread_local char label[32];
+    static thread_local char label[32];
 
     ASSERT(!job->allow_partial);
     snprintf(label, sizeof label, "database %u", changes->database);

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_TOOLS_BACKUP_FORMAT_POINT_TIME_H
 #define CLOCKWISE_TOOLS_BACKUP_FORMAT_POINT_TIME_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define POINT_TIME_TEXT 48

@@ -548,7 +548,7 @@ bool backup_rows_copy(struct job *job, uint32_t database)
 
 bool backup_rows_copy_marked(struct job *job, uint32_t database, struct backup_mark *marks)
 {
-    static _Thread_local char label[32];
+    static thread_local char label[32];
     enum outcome outcome;
 
     snprintf(label, sizeof label, "database %u", database);

@@ -109,7 +109,7 @@ static int add_note(struct large_keys *keys, const struct object *object, bool i
 
 bool large_keys_note(struct large_keys *keys, struct job *job, const struct object *object)
 {
-    static _Thread_local struct object content;
+    static thread_local struct object content;
     bool is_patch = object_is_patch(object);
     int rc = is_patch ? object_patch_open(object, &content) : 0;
 

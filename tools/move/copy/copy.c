@@ -10,6 +10,7 @@
 #include "core/linearizable/data/data_call.h"
 
 #include <inttypes.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -336,9 +337,8 @@ enum copy_result copy_read_expiry(struct copy *c, struct key *key)
     if (result != COPY_OK)
         return result;
     int64_t shift;
-    if (__builtin_sub_overflow(c->target.ahead_ms, ahead_ms, &shift) ||
-        __builtin_add_overflow(moment_ms, shift > -SKEW_MS && shift < SKEW_MS ? 0 : shift,
-                               &key->expires_ms))
+    if (ckd_sub(&shift, c->target.ahead_ms, ahead_ms) ||
+        ckd_add(&key->expires_ms, moment_ms, shift > -SKEW_MS && shift < SKEW_MS ? 0 : shift))
         key->expires_ms = INT64_MAX;
     return key->expires_ms > 0 ? COPY_OK : COPY_GONE;
 }

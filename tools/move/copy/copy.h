@@ -170,7 +170,7 @@ enum copy_result copy_call(struct copy *c, struct pipeline *p, size_t count,
 /* Initialize it as {.pipe = P}. */
 struct copy_scan {
     struct pipeline *pipe;
-    __typeof__(copy_call) *call; /* in place of copy_call(), or NULL */
+    typeof(copy_call) *call; /* in place of copy_call(), or NULL */
     char cursor[64];
 };
 

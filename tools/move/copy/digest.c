@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "base/number.h"
 
+#include <stdckdint.h>
 #include <stdio.h>
 
 #define STRING_PAGE  ((size_t)64 << 10)
@@ -67,7 +68,7 @@ static void read_head(struct copy *c, struct server *s, struct digest *d)
         d->result = slice_is_word(reply->text, "none") ? COPY_GONE : COPY_OK;
     }
     if (read_reply(c, &s->pipe, d, &reply) && reply->number >= 0 &&
-        __builtin_add_overflow(reply->number, s->expiretime ? 0 : server_now_ms(s), &d->expires_ms))
+        ckd_add(&d->expires_ms, reply->number, s->expiretime ? 0 : server_now_ms(s)))
         d->expires_ms = INT64_MAX;
     if (d->result == COPY_OK && items_may_expire(s, d->type) && s->field_ttl_command == NULL)
         d->result = copy_fail(c, COPY_REJECTED, "the user of %s needs +hpttl", s->pipe.address);

@@ -2,6 +2,8 @@
 #include "tools/move/copy/copy.h"
 #include "tools/move/format/rdb_file.h"
 
+#include <stdckdint.h>
+
 bool items_may_expire(const struct server *s, enum key_type type)
 {
     return type == KEY_HASH && s->field_ttls;
@@ -31,8 +33,7 @@ static int64_t expiry_at_target(const struct copy *c, int64_t number)
 
     if (number < 0)
         return number == -1 ? 0 : COPY_GONE_MS;
-    if (__builtin_mul_overflow(number, command[1] == 'P' ? 1 : 1000, &ms) ||
-        __builtin_add_overflow(ms, base_ms, &ms))
+    if (ckd_mul(&ms, number, command[1] == 'P' ? 1 : 1000) || ckd_add(&ms, ms, base_ms))
         return INT64_MAX;
     return ms > 0 ? ms : COPY_GONE_MS;
 }

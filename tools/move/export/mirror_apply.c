@@ -4,6 +4,8 @@
 #include "core/linearizable/data/data_change.h"
 #include "tools/move/copy/leases.h"
 
+#include <stdckdint.h>
+
 /* What to do with a change. */
 enum action {
     ACTION_IGNORE,
@@ -100,7 +102,7 @@ static int64_t time_argument(const struct transaction *t, const struct change *c
     int64_t ms;
 
     return number_parse_int64(argument(change, i), &ms) &&
-                   !__builtin_add_overflow(ms, copy_clock_shift(t->copy), &ms)
+                   !ckd_add(&ms, ms, copy_clock_shift(t->copy))
                ? ms
                : INT64_MAX;
 }

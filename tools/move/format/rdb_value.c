@@ -234,8 +234,8 @@ static bool visit_stream(struct rdb_file *f, const struct rdb_record *record,
 bool rdb_value_visit(struct rdb_file *f, const struct rdb_record *record,
                      const struct rdb_visitor *visitor)
 {
-    _Static_assert(KEY_TYPES == DATA_TYPES - 1,
-                   "enum key_type and copy_commands need each data type");
+    static_assert(KEY_TYPES == DATA_TYPES - 1,
+                  "enum key_type and copy_commands need each data type");
 
     switch (record->type) {
     case KEY_STRING:

@@ -2,7 +2,6 @@
 #ifndef CLOCKWISE_TOOLS_MOVE_SERVER_URL_H
 #define CLOCKWISE_TOOLS_MOVE_SERVER_URL_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct url {

@@ -14,8 +14,8 @@
 
 #include <stdlib.h>
 
-_Static_assert(LIMIT_CLIENT_REQUESTS + KEY_ORDER_SHARED < UINT16_MAX,
-               "places are numbers of 16 bits");
+static_assert(LIMIT_CLIENT_REQUESTS + KEY_ORDER_SHARED < UINT16_MAX,
+              "places are numbers of 16 bits");
 
 #define ORPHAN_RETRY_US 1000 /* while the engine is busy */
 #define SHARED_BYTES    4096 /* a longer update would delay those of other connections */

@@ -26,8 +26,6 @@
 #include "ipc/loop.h"
 #include "workers/client/conn.h"
 
-#include <stdbool.h>
-
 #define KEY_ORDER_BUCKETS (2 * LIMIT_CLIENT_REQUESTS)
 #define KEY_ORDER_SHARED  LIMIT_CLIENT_REQUESTS
 #define KEY_ORDER_RECENT  64

@@ -127,7 +127,7 @@ static void on_appended(void *token, const struct store_appended *result)
 static int host_append(void *arg, uint32_t partition, struct slice batch, uint64_t expected_rows,
                        uint64_t token)
 {
-    _Static_assert(sizeof(void *) >= sizeof token, "a pointer holds a token");
+    static_assert(sizeof(void *) >= sizeof token, "a pointer holds a token");
     appender = arg;
     store_append_set_time(appender->store, appender->engine.wall_ms);
     int rc = batch.len >= APPEND_MIN ? open_vnode(appender, partition, true) : -ERR_LIMIT;

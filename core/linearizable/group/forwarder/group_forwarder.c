@@ -180,7 +180,7 @@ static uint8_t keep_in_advance(const struct group_forwarder *f,
     return pending_at(f, pipeline->last)->keeps - 1;
 }
 
-_Static_assert(GROUP_SPAN_REQUESTS - 1 <= UINT16_MAX, "`behind` reaches every request");
+static_assert(GROUP_SPAN_REQUESTS - 1 <= UINT16_MAX, "`behind` reaches every request");
 
 static int admit_to_long_session(const struct group_set *s, const struct group_forwarder *f,
                                  const struct group_pipeline *pipeline)

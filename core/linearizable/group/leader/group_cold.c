@@ -43,7 +43,7 @@
 /* With TOKEN_SWEEP, the byte from this bit on is the job. */
 #define TOKEN_JOB_SHIFT 8
 
-_Static_assert(GROUP_NUMBERS <= 1 << 12 && GROUP_SPAN_REQUESTS < TOKEN_NUMBER, "a token has room");
+static_assert(GROUP_NUMBERS <= 1 << 12 && GROUP_SPAN_REQUESTS < TOKEN_NUMBER, "a token has room");
 
 enum speculation_state {
     SPECULATION_SEEN,

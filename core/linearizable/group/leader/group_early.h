@@ -18,8 +18,6 @@
 
 #include "base/buf.h"
 
-#include <stdbool.h>
-
 struct group_batch;
 struct group_held;
 struct group_replica;

@@ -16,7 +16,7 @@
 #define BLOCKS_PER_DATABASE (LIMIT_SHARDS / GROUP_PING_BITS)
 #define BLOCKS              (1 + LIMIT_DATABASES * BLOCKS_PER_DATABASE)
 
-_Static_assert(LIMIT_DATABASES <= GROUP_PING_BITS, "block 0 fits a ping");
+static_assert(LIMIT_DATABASES <= GROUP_PING_BITS, "block 0 fits a ping");
 
 static uint32_t block_of(struct group_id group, uint32_t *bit)
 {

@@ -18,7 +18,7 @@
 #define BATCH_MAX   ((size_t)1 << 20)
 #define ENTRY_BYTES (2 * BATCH_MAX + LIMIT_DATA_EFFECTS + LIMIT_GROUP_LOGGED)
 
-_Static_assert(ENTRY_BYTES + BATCH_MAX + 1024 <= LIMIT_GROUP_MESSAGE, "an entry fits a message");
+static_assert(ENTRY_BYTES + BATCH_MAX + 1024 <= LIMIT_GROUP_MESSAGE, "an entry fits a message");
 
 /* Raft's scratch, for all replicas of the process. Only the pages that are used take memory. */
 static uint8_t scratch[BATCH_MAX + ENTRY_BYTES + RAFT_ENTRY_OVERHEAD];
