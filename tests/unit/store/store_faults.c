@@ -202,7 +202,8 @@ static void workload(const char *dir)
 /* --- what else is done with a store, on one that has data --- */
 
 enum { P_UPKEEP = 1, P_DROPPED = 2 };
-[[gnu::nonstring]] static const uint8_t target[16] = "node that is off", other[16] = "node that is up!";
+[[gnu::nonstring]] static const uint8_t target[16] = "node that is off",
+                                        other[16] = "node that is up!";
 
 /* The position of a key of this partition, and its number. */
 static struct position key_in(uint32_t partition, unsigned *n)
