@@ -1,6 +1,6 @@
 /* Samples what a worker's requests wait for (core/waits.h), and adds that to its shared memory. */
-#include "core/available/coord/coord_waits.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
+#include "core/waits.h"
 #include "workers/client/conn.h"
 #include "workers/linearizable/group/group_host.h"
 #include "workers/worker.h"

@@ -148,4 +148,8 @@ struct large *coord_large(const struct coord *c);
 /* Requests in flight. */
 uint32_t coord_in_flight(const struct coord *c);
 
+/* Add what the requests without a reply wait for (core/waits.h). It visits each. */
+struct waits;
+void coord_waits_count(const struct coord *c, struct waits *waits);
+
 #endif

@@ -6,7 +6,6 @@
 #include "base/number.h"
 #include "core/available/coord/coord_cold.h"
 #include "core/available/coord/coord_event.h"
-#include "core/available/coord/coord_remote.h"
 #include "core/available/object/object_backup.h"
 #include "core/available/object/object_summary.h"
 #include "core/available/object/receipt.h"
@@ -277,7 +276,7 @@ static int restore_row(struct coord *c, struct batch *b, const struct place *pla
         !COORD_BUG(BATCH_KEEPS_OLD))
         return apply_row(c, b, place, row);
     if (c->has_remote_sites)
-        rc = coord_remote_keep_hints(c, place->partition, &row->pos, row->value.plain_len, false);
+        rc = coord_keep_remote_hints(c, place->partition, &row->pos, row->value.plain_len, false);
     if (rc == 0 && object_backup_last_time(&c->mine) != b->head.time)
         rc = merge_row(c, b, place, row);
     coord_count(c, COORD_PUT, rc == 0);

@@ -20,7 +20,7 @@
  *   coord_table.c    slots of requests in flight, and the heap of their deadlines
  *   coord_ack.c      what waits for the disk
  *   coord_hold.c     keys and texts kept for requests in flight
- *   coord_liveness.c how long replicas are waited for
+ *   coord_degraded.c how long replicas are waited for
  *   coord_latency.c  how fast replicas answer */
 #ifndef CLOCKWISE_CORE_COORD_IMPL_H
 #define CLOCKWISE_CORE_COORD_IMPL_H
@@ -506,6 +506,11 @@ bool coord_locate(const struct coord *c, struct slice key, struct place *out);
 /* How far may the own vnode be believed? *horizon_ms tells what is dead, 0: nothing. */
 enum standing coord_standing(const struct coord *c, uint32_t partition, uint64_t *horizon_ms);
 
+/* Keep a hint for each other data centre (coord_remote.h), for an object of `bytes` that is about to be stored. After an error it
+ * must not be. */
+int coord_keep_remote_hints(struct coord *c, uint32_t partition, const struct position *pos,
+                            size_t bytes, bool shrinks);
+
 /* The worker of a member that owns a partition there. */
 uint16_t coord_worker_at(const struct coord *c, uint16_t member, uint32_t partition);
 
@@ -558,7 +563,7 @@ void coord_serve_get(struct coord *c, const struct asker *asker, const struct ms
 void coord_take_merged(struct coord *c, const struct asker *from, const struct msg_MERGED *m);
 void coord_take_read(struct coord *c, const struct asker *from, const struct msg_READ_DONE *m);
 
-/* coord_liveness.c. The request's members and workers must be set. */
+/* coord_degraded.c. The request's members and workers must be set. */
 
 /* After how long one of its primaries is late. */
 uint64_t coord_replica_us(const struct coord *c, const struct request *r, uint8_t primaries);

@@ -86,7 +86,7 @@ static int keep_hints(void *arg, uint32_t partition, const struct position *pos,
         if (rc != 0 && rc != -ERR_LIMIT && (rc != -ERR_DISKFULL || !shrinks))
             return rc;
     }
-    return c->has_remote_sites ? coord_remote_keep_hints(c, partition, pos, bytes, shrinks) : 0;
+    return c->has_remote_sites ? coord_keep_remote_hints(c, partition, pos, bytes, shrinks) : 0;
 }
 
 void coord_large_init(struct coord *c, void *memory, uint64_t seed)

@@ -1,6 +1,9 @@
 /* Where a key lives, which rule holds for it, and how to reach its replicas. It calls no other file of this folder. */
 #include "core/available/coord/coord_impl.h"
 
+#include "base/err.h"
+#include "core/ring/datacenter.h"
+
 static const struct quorum_rule *rule_for(const struct coord *c, struct slice key)
 {
     const struct quorum_rule *best = &c->conf.rules[0];
@@ -90,4 +93,23 @@ void coord_tell(struct coord *c, const struct asker *asker, const struct msg *m)
         return;
     if (!asker->muted)
         c->host.send(c->host.arg, asker->member, asker->worker, m);
+}
+
+/* Inlined, it would slow the requests of a cluster with one data centre. */
+[[gnu::noinline]] int coord_keep_remote_hints(struct coord *c, uint32_t partition,
+                                              const struct position *pos, size_t bytes,
+                                              bool shrinks)
+{
+    for (uint8_t dc = 1; dc < datacenter_count(c->view); dc++) {
+        const struct ring_datacenter *d = &c->view->datacenters[dc];
+
+        if (d->state == DATACENTER_DRAINING) /* it will never serve a client again */
+            continue;
+        int rc = c->host.remote_hint_add(c->host.arg, partition, d->id, pos, bytes, shrinks);
+
+        /* Hints are capped, writes are not: anti-entropy carries this one. */
+        if (rc != 0 && rc != -ERR_LIMIT)
+            return rc;
+    }
+    return 0;
 }

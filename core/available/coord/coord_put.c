@@ -585,7 +585,7 @@ static int keep_remote_hints(struct coord *c, const struct job *job)
 
     if (!(job->flags & PUT_APPLIED) || (COORD_BUG(SHIP_HINT_FORGOTTEN) && p->self >= p->n))
         return 0;
-    return coord_remote_keep_hints(c, p->partition, &p->pos, buf_len(c->scratch_a),
+    return coord_keep_remote_hints(c, p->partition, &p->pos, buf_len(c->scratch_a),
                                    job->write.tombstone);
 }
 

@@ -4,7 +4,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/available/coord/coord_event.h"
-#include "core/available/coord/coord_remote.h"
 #include "core/available/large/large.h"
 #include "core/available/object/object_patch.h"
 
@@ -105,7 +104,7 @@ int coord_receipt_keep(struct coord *c, uint32_t partition, const struct positio
         if (rc == -ERR_NOTFOUND) {
             struct slice receipt = receipt_encode(row.key, &c->forgotten[i], room);
 
-            rc = ships ? coord_remote_keep_hints(c, partition, &row.pos, receipt.len, false) : 0;
+            rc = ships ? coord_keep_remote_hints(c, partition, &row.pos, receipt.len, false) : 0;
             if (rc == 0)
                 rc = store(c, partition, &row.pos, receipt);
             coord_count(c, COORD_RECEIPT, rc == 0);

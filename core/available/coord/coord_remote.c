@@ -1,4 +1,4 @@
-/* Hints for other data centres, and the relay of their writes. See coord_remote.h. Runs in workers and in the
+/* The relay of other data centres' writes. See coord_remote.h. Runs in workers and in the
  * simulator. */
 #include "core/available/coord/coord_remote.h"
 
@@ -50,23 +50,6 @@ void coord_remote_set_view(struct coord *c)
     c->local_members = v != NULL && v->remote_count > 0 ? v->member_count : LIMIT_MEMBERS;
     c->has_remote_sites = v != NULL && v->remote_datacenters > 0;
     c->refuses_clients = v != NULL && !datacenter_serves(&v->datacenters[0]);
-}
-
-OUT_OF_LINE int coord_remote_keep_hints(struct coord *c, uint32_t partition,
-                                        const struct position *pos, size_t bytes, bool shrinks)
-{
-    for (uint8_t dc = 1; dc < datacenter_count(c->view); dc++) {
-        const struct ring_datacenter *d = &c->view->datacenters[dc];
-
-        if (d->state == DATACENTER_DRAINING) /* it will never serve a client again */
-            continue;
-        int rc = c->host.remote_hint_add(c->host.arg, partition, d->id, pos, bytes, shrinks);
-
-        /* Hints are capped, writes are not: anti-entropy carries this one. */
-        if (rc != 0 && rc != -ERR_LIMIT)
-            return rc;
-    }
-    return 0;
 }
 
 OUT_OF_LINE void coord_remote_receive(struct coord *c, uint16_t member, uint16_t worker,

@@ -15,10 +15,6 @@
 /* The coordinator has a new view. */
 void coord_remote_set_view(struct coord *c);
 
-/* Keep the hints for an object of `bytes` that is about to be stored. After an error it must not be. */
-int coord_remote_keep_hints(struct coord *c, uint32_t partition, const struct position *pos,
-                            size_t bytes, bool shrinks);
-
 /* A message from a member of another data centre. */
 void coord_remote_receive(struct coord *c, uint16_t member, uint16_t worker, const struct msg *m);
 

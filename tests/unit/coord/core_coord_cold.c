@@ -6,9 +6,9 @@
 #include <cmocka.h>
 
 #define KIT_HOLD_BYTES 4096
-#include "core/available/coord/coord_waits.h"
 #include "core/available/object/receipt.h"
 #include "core/protocol.h"
+#include "core/waits.h"
 #include "tests/unit/kit/coord_kit.h"
 
 enum { FIRST, SECOND, READ };
