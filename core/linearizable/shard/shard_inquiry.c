@@ -57,7 +57,9 @@ bool shard_inquiry_sweep(struct group_batch *b, const struct data_txn *txn)
     /* If the trim did not wait for every voter and standby, a new shard's survivor could lack keys that this shard
      * has deleted. */
     bool waits = txn->state.splitting & DATA_SPLIT_TRIMS && !GROUP_BUG(SPLIT_REPAIR_SPLITS_AGAIN);
-    uint8_t bits = waits && !GROUP_BUG(SPLIT_TRIMS_EARLY) ? (uint8_t)txn->state.shard_bits : 0;
+
+    waits &= !GROUP_BUG(SPLIT_TRIMS_EARLY);
+    uint8_t bits = waits ? (uint8_t)txn->state.shard_bits : 0;
 
     if (txn->error != 0)
         return false;
