@@ -18,10 +18,9 @@ def info(field):
 
 
 def write(database):
-    value = os.urandom(VALUE)
     with cluster.redis(1) as r:
         equal(r("SELECT", database), "OK")
-        equal(r.pipeline([("SET", f"k{next(numbers)}", value) for _ in range(BATCH)]), ["OK"] * BATCH)
+        equal(r.pipeline([("SET", f"k{next(numbers)}", os.urandom(VALUE)) for _ in range(BATCH)]), ["OK"] * BATCH)
 
 
 def memory():
