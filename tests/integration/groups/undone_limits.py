@@ -55,7 +55,8 @@ def an_unsupported_feature_undoes_a_script_that_does_not_catch_it() -> None:
 @case
 def a_transaction_fails_as_a_whole() -> None:
     for r in databases():
-        for command, text in ((("COPY", "a", "b", "DB", 0), "another database"), (("PUBLISH", "x" * 70000, 1), "EXECABORT"),
+        for command, text in ((("COPY", "a", "b", "DB", 0), "another database"),
+                              (("PUBLISH", "x" * 70000, 1), "EXECABORT"),
                               (("SORT", "job", "STORE", "x" * 70000), "ERR"),
                               (("EVAL", f"redis.call('sadd', KEYS[1], {LARGE})", 1, "job"), "exceeds")):
             reply = r.pipeline([("MULTI",), ("INCR", "done"), command, ("EXEC",)])[-1]
@@ -65,10 +66,12 @@ def a_transaction_fails_as_a_whole() -> None:
 @case
 def database_0_does_the_same() -> None:
     with cluster.redis(1) as r, cluster.redis(1) as subscriber:
-        for code, text in ((f"redis.pcall('hset', KEYS[1], 'f', {LARGE})", "exceeds"), ("redis.call('json.get')", "Unknown")):
+        for code, text in ((f"redis.pcall('hset', KEYS[1], 'f', {LARGE})", "exceeds"),
+                           ("redis.call('json.get')", "Unknown")):
             reply = r.pipeline([("EVAL", f"redis.call('hset', KEYS[1], 'a', 1) {code}", 1, "done")])[0]
             expect_undone(r, reply, text)
-        expect_undone(r, r.pipeline([("MULTI",), ("SET", "done", 1), ("PUBLISH", "x" * 70000, 1), ("EXEC",)])[-1], "EXECABORT")
+        replies = r.pipeline([("MULTI",), ("SET", "done", 1), ("PUBLISH", "x" * 70000, 1), ("EXEC",)])
+        expect_undone(r, replies[-1], "EXECABORT")
         subscriber("SUBSCRIBE", "channel")
         half = "x" * (2**22 + 1000)
         reply = r.pipeline([("MULTI",), ("HSET", "done", 1, half, 2, half), ("PUBLISH", "channel", 1), ("EXEC",)])[-1]
