@@ -46,8 +46,8 @@ SYNC_LIES 40 : was answered with a write that was never stored
 BACKUP_KEEPS_ID 200 : node .* does not notice that its vnode of partition .* has been restored
 SENT_BEFORE_WRITTEN 40 : an object claims to have seen write .*, which nothing supersedes, and does not have it
 POWER_CUT_KEEPS_ID 40 : an object claims to have seen write .*, which nothing supersedes, and does not have it
-HORIZON_SKIPS_PEER 20@41 --repair : node .* purges a delete that node .* does not know
-LATE_IS_PURGED 20@41 --repair : node .* purges a delete that node .* does not know
+HORIZON_SKIPS_PEER 20@11 --repair : node .* purges a delete that node .* does not know
+LATE_IS_PURGED 20@11 --repair : node .* purges a delete that node .* does not know
 HORIZON_SURVIVES 6 --repair : answers a read without what others have
 DEAD_COMES_BACK 6 --repair : keeps a tombstone|has come back after it was deleted and purged
 APPEND_OVERWRITES 100 --strings --repair : node .* agrees with node .*, which does not have what it has
