@@ -435,15 +435,13 @@ static void copy_database(struct job *job, uint32_t from, uint32_t to)
     c->check_existing = !c->replace && server_has_keys(&c->target) != ANSWER_NO;
     c->listed_database = from;
     struct sorted_import *sorted = begin_sorting(job, from);
-    bool replace = c->replace;
 
     copy_keys(job, from);
     if (sorted != NULL && !sorted_import_end(sorted) &&
         (job->path != NULL || succeeded(job, &c->source, reopen(&c->source, from)))) {
-        c->replace = true; /* the database has only keys of this import */
+        c->check_existing = !c->replace; /* another import may have written meanwhile */
         job->file.failed = false;
         copy_keys(job, from);
-        c->replace = replace;
     }
     if (c->target.clockwise)
         evidence_after(c, &before);

@@ -97,6 +97,18 @@ def clients_read_meanwhile_and_end_or_a_flush_stops_it() -> None:
 
 
 @case
+def it_keeps_the_keys_of_an_import_that_has_overtaken_it() -> None:
+    with server(*PRIMARY) as other, held_at(b"CHECK") as (port, reached, released):
+        Redis(other)("SET", "order:1", "other")
+        with launch(port, "import", FILE, "--db", 1) as process:
+            assert reached.wait(240)
+            outcome(launch(PORT, "import", url(other), "--db", 1), 0, "imported 1 key")
+            released.set()
+            outcome(process, 1, "starts again", f"imported {len(wanted) - 1:,} keys")
+    equal(cluster.retry(1, 1, "GET", "order:1"), b"other")
+
+
+@case
 def a_broken_connection_does_not_end_it() -> None:
     cuts = [b"CHECK", b"COMMIT"]
 
