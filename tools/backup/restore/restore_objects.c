@@ -265,6 +265,7 @@ struct lane {
         batched; /* a byte for each record in flight: is it in the batch, and has no reply denied it? */
     bool awaits_batch;
     uint64_t keys;
+    uint64_t file_bytes;       /* read, and not yet in the progress */
     bool failed;               /* a write of this block */
     uint64_t failing_since_us; /* other lanes may advance meanwhile */
 };
@@ -459,8 +460,11 @@ static bool read_block(struct loader *l, struct lane *lane)
             if (!archive_read_begin(&lane->stream, a, file))
                 return false;
         }
+        const uint64_t before = lane->stream.file.bytes;
+
         if (!archive_read(&lane->stream, &block))
             return false;
+        lane->file_bytes += lane->stream.file.bytes - before;
         lane->reading = block.len > 0;
         if (block.len >= bytes_to_read(l->job, lane) && buf_len(&lane->blocks) == 0) {
             lane->unsent = block;
@@ -502,7 +506,8 @@ static bool end_block(struct loader *l, struct lane *lane)
         return check_marker(l, lane) && send_records(l, lane);
     }
     job->progress.keys += lane->keys;
-    job->progress.done = job->progress.bytes += lane->records.len;
+    job->progress.done = job->progress.bytes += lane->file_bytes;
+    lane->file_bytes = 0;
     lane->failing_since_us = 0;
     job_advance(job, lane->records.len);
     return (lane->unsent.len > 0 || job_archive_ok(job, read_block(l, lane))) &&
