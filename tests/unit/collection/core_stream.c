@@ -120,7 +120,7 @@ static void the_lag_omits_entries_that_were_removed_unread(void **state)
         fill(5);
         run("XGROUP CREATE x g 0");
         run("XREADGROUP GROUP g a COUNT 1 STREAMS x >");
-        run(cases[i].change);
+        run("%s", cases[i].change);
         assert_has(run("XINFO GROUPS x"), cases[i].progress);
         assert_has(run("XINFO STREAM x FULL"), cases[i].progress);
     }
@@ -136,7 +136,7 @@ static void a_group_that_has_read_past_removed_entries_has_no_lag(void **state)
         fill(5);
         run("XGROUP CREATE x g 0");
         run("XREADGROUP GROUP g a COUNT 1 STREAMS x >");
-        run(removals[i]);
+        run("%s", removals[i]);
         run("XREADGROUP GROUP g a STREAMS x >");
         assert_has(run("XINFO GROUPS x"), "entries-read\r\n:5\r\n$3\r\nlag\r\n:0\r\n");
     }

@@ -298,7 +298,8 @@ static void the_same_entries_give_the_same_pages(void **state)
 
     (void)state;
     for (unsigned round = 0; round < 300; round++) {
-        struct mergeable_part edited = {.members = {root, changed}}, built = {.members.edits = all};
+        struct mergeable_part edited = {.members = {.root = root, .edits = changed}},
+                              built = {.members.edits = all};
         unsigned rarity = round == 0 ? 1 : 1 + roll(3) * roll(100), density = roll(8) * roll(8);
 
         for (unsigned i = 0; i < KEYS; i++) {

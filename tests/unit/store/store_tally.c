@@ -91,7 +91,9 @@ static void write_key(unsigned i, enum kind kind, uint64_t expiry_ms, bool is_bl
     char text[KIT_KEY];
     struct slice key = kit_key(names[i], text), old;
     struct position pos = position_of(key);
-    struct object_write w = {.dot = {1 + rand_below(&rng, 3), ++dots << (i % 5 == 0 ? 44 : 0)},
+
+    dots++;
+    struct object_write w = {.dot = {1 + rand_below(&rng, 3), dots << (i % 5 == 0 ? 44 : 0)},
                              .seen = kind == CONCURRENT ? &nothing : NULL,
                              .time = (now_ms << 16) + dots,
                              .expiry_ms = kind == DELETES ? 0 : expiry_ms,

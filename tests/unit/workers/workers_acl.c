@@ -280,8 +280,8 @@ static void files_load_as_other_servers_and_editors_save_them(void **state)
         "user default on nopass sanitize-payload ~* &* alldbs +@all\n"
         "user x on sanitize-payload %R~* resetchannels db=0,1 -@all +get (~b* resetchannels alldbs "
         "-@all +set)\n",
-        "\xef\xbb\xbfuser default on nopass ~* &* +@all\r\n\r\nuser x on %R~* db=0,1 +get (+set "
-        "~b*)\r\n",
+        ("\xef\xbb\xbfuser default on nopass ~* &* +@all\r\n\r\nuser x on %R~* db=0,1 +get (+set "
+         "~b*)\r\n"),
         "# users\ruser default on nopass ~* &* +@all\r\tUSER  x ON %r~* DB=1,0\t+GET ( ~b* +set )"};
     const struct slice expected = slice_str(
         "user default on nopass ~* &* +@all\n"

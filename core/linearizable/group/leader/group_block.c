@@ -22,9 +22,9 @@ enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_NUMBERS = 5 };
 /* A decoded row. The slices are valid until the next use of the rows. */
 struct waiter_row {
     bool waiting;
-    struct group_waiter fields;
     struct slice ids, request;
     struct slice outcome; /* unless it is waiting */
+    struct group_waiter fields;
 };
 
 static const uint8_t unknown[] = {GROUP_OUTCOME_UNKNOWN};
