@@ -203,7 +203,7 @@ static int host_put(void *arg, uint32_t partition, const struct position *pos, c
         return -ERR_BUSY;
     if (s->chaos && !s->calm && s->options.seed % 3 == 0 && rand_below(sim_rand(s), 300) == 0) {
         sim_trace(s, "disk full", w->node, key, 0);
-        s->node[w->node].trouble_at = s->now;
+        s->node[w->node].trouble_at = s->now + MS(100); /* it then pauses the key's pulls */
         pages_of(s, key)->awaits_scrub |= 1u << w->node;
         return -ERR_DISKFULL;
     }

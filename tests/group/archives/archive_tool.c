@@ -139,9 +139,15 @@ static void take_records(struct archive_shard *s)
     size_t changes = tool.count == 10 ? tool.numbers[1] : 0;
     struct slice rest = tool.strings[0];
 
-    if (tool.count == 10 && tool.strings[8].len > 0)
-        ASSERT(row_batch_open(&batch, tool.strings[8]) == 0 &&
-               backup_batch_expand(batch, &batched) == 0);
+    if (tool.count == 10 && tool.strings[8].len > 0) {
+        int err;
+
+        ASSERT(row_batch_open(&batch, tool.strings[8]) == 0);
+        /* The injected failures of allocations hit this tool too. */
+        while ((err = backup_batch_expand(batch, &batched)) == -ERR_NOMEM)
+            buf_clear(&batched);
+        ASSERT(err == 0);
+    }
     ASSERT(memory_rows_apply(&s->rows, slice_of(rest.data, changes)) == 0);
     slice_skip(&rest, changes);
     ASSERT(memory_rows_apply(&s->rows, buf_slice(&batched)) == 0);
