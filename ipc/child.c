@@ -269,14 +269,14 @@ void child_handed_over(struct child *c)
         (void)channel_send(c->channel, &(struct channel_msg){.kind = CONTROL_HANDED_OVER});
 }
 
-bool child_await_ports(struct child *c)
+bool child_await_ports(struct child *c, bool asks)
 {
     int listens = 1;
 
     /* The supervisor opens the first address of the worker ports last. */
     (void)getsockopt(child_fd(c, "client"), SOL_SOCKET, SO_ACCEPTCONN, &listens,
                      &(socklen_t){sizeof listens});
-    if (!listens && !c->can_serve)
+    if (!listens && asks && !c->can_serve)
         c->can_serve =
             channel_send(c->channel, &(struct channel_msg){.kind = CONTROL_CAN_SERVE}) == 0;
     return listens;

@@ -91,8 +91,8 @@ void child_attach(struct child *c, struct loop *loop, const struct child_ops *op
 /* Say READY. Without a channel this does nothing. */
 void child_ready(struct child *c);
 
-/* Do this worker's client ports listen? If not, say CAN_SERVE once, so that the supervisor opens them. */
-bool child_await_ports(struct child *c);
+/* Do this worker's client ports listen? If not, and with `asks`, say CAN_SERVE once, so that the supervisor opens them. */
+bool child_await_ports(struct child *c, bool asks);
 
 /* Say HANDED_OVER. If that is lost, the supervisor goes on after a timeout. */
 void child_handed_over(struct child *c);

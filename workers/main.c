@@ -603,8 +603,11 @@ static void on_ring_look(void *arg)
     if (w->listen_us == 0 && (w->view.epoch != 0 || now_us > w->started_us + UNHEARD_US))
         w->listen_us = now_us + USERS_US;
     worker_acl_turn(w);
-    if (!w->listens && w->listen_us != 0 && (worker_acl_is_settled(w) || now_us > w->listen_us) &&
-        child_await_ports(&w->child))
+    bool is_late = now_us > w->listen_us;
+
+    /* A single node would hold the clients that it admits before its databases have a leader. */
+    if (!w->listens && w->listen_us != 0 && (worker_acl_is_settled(w) || is_late) &&
+        child_await_ports(&w->child, is_late || !w->engine.opening || !group_host_is_electing(w)))
         listen_for_clients(w);
     if (w->view.epoch == 0 || !w->listens) {
         loop_arm(w->loop, &w->ring_timer, now_us + RING_LOOK_US, on_ring_look, w);

@@ -817,6 +817,18 @@ bool group_host_leads(const struct worker *w)
     return group_set_leads_others(w->groups->set);
 }
 
+bool group_host_is_electing(const struct worker *w)
+{
+    struct group_status s;
+
+    GROUP_FOR_ANNOUNCED (group, &w->view) {
+        group_dispatch_status(w->groups->set, group, &s);
+        if (s.state == GROUP_OPENING || (s.member_count > 0 && !s.serving))
+            return true;
+    }
+    return false;
+}
+
 bool group_host_drained(const struct worker *w)
 {
     const struct group_host *h = w->groups;

@@ -36,6 +36,9 @@ void group_host_stop(struct worker *w);
 /* Does this worker lead a group that it could hand over? */
 bool group_host_leads(const struct worker *w);
 
+/* For a single node: is a replica of this worker still being opened, or not yet serving? */
+bool group_host_is_electing(const struct worker *w);
+
 /* After group_host_stop(): may the worker exit? Not while requests lack a reply, and for a moment not while
  * it still leads other voters. */
 bool group_host_drained(const struct worker *w);
