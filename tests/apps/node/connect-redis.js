@@ -3,7 +3,8 @@ const assert = require('node:assert/strict');
 
 module.exports = async ({ url, id }) => {
   const express = require('express'), session = require('express-session');
-  const { RedisStore } = require('connect-redis');
+  // The package is only for import, which ignores NODE_PATH.
+  const { RedisStore } = require(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
   const client = await require('redis').createClient({ url }).connect();
   const store = new RedisStore({ client, prefix: `${id}:` });
   const app = express();
