@@ -151,6 +151,7 @@ static lua_Number unpack_number(lua_State *lua, struct slice *rest, uint8_t tag)
         float narrow;
     } half = {(uint32_t)n.bits};
 
+    ASSERT(unused < 64);
     if (tag <= 0xcb)
         return tag == 0xca ? half.narrow : n.wide;
     return tag < 0xd0 ? (lua_Number)n.bits : (lua_Number)((int64_t)(n.bits << unused) >> unused);

@@ -129,7 +129,7 @@ static void move_window(struct data_txn *txn, struct update_key *key, uint64_t r
     empty_window(w);
     w->names_only = s->paged != NULL && expected->names_only;
     fill_window(txn, key, first, min_u64(end, s->size) - first);
-    if (txn->error != 0)
+    if (txn->error != 0 || w->items == NULL)
         return;
     if (s->paged == NULL)
         qsort(w->items, w->count, sizeof *w->items, compare_items);

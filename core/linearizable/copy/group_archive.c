@@ -210,6 +210,7 @@ static void reply_mark(const struct request *r, uint64_t point, const struct gro
     resp_integer(r->reply, (int64_t)from.index);
     resp_bulk(r->reply, VARINT_RECORD_BYTES(group_mark, mark));
     resp_integer(r->reply, (int64_t)mark->index);
+    ASSERT(mark->timeline.shard_bits <= LIMIT_SHARD_BITS);
     resp_integer(r->reply, 1 << mark->timeline.shard_bits);
     resp_integer(r->reply, !group_copy_is_unwritten(state) || state->shard_bits > 0);
     resp_integer(r->reply, slot.stored.id != 0 && slot.pending.id != 0);

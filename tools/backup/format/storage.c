@@ -236,6 +236,9 @@ static bool list_local(struct storage_folder *f)
 
     if (dir == NULL)
         return errno == ENOENT || fail_listing(f, strerror(errno));
+    const int fd = dirfd(dir);
+
+    ASSERT(fd >= 0);
     while (ok) {
         errno = 0;
         const struct dirent *entry = readdir(dir);
@@ -243,7 +246,7 @@ static bool list_local(struct storage_folder *f)
 
         if (entry == NULL && errno == 0)
             break;
-        if (entry != NULL && fstatat(dirfd(dir), entry->d_name, &st, 0) == 0)
+        if (entry != NULL && fstatat(fd, entry->d_name, &st, 0) == 0)
             ok = add_file(f, slice_str(entry->d_name), (uint64_t)st.st_size);
         else if (entry == NULL || errno != ENOENT)
             ok = fail_listing(f, strerror(errno));
@@ -368,8 +371,8 @@ static int read_local(const char *path, uint64_t offset, size_t len, struct buf 
             break;
         if (n > 0)
             buf_filled(out, (size_t)n);
-        else if (errno != EINTR)
-            error = errno;
+        else if (to == NULL || errno != EINTR)
+            error = to == NULL ? ENOMEM : errno;
     }
     close(fd);
     return error;

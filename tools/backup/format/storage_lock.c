@@ -220,15 +220,17 @@ static bool lock_local(struct storage_lock *lock)
     int dir = open(s->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 
     /* NFS locks only a file that is open for writing. */
-    if (dir >= 0) {
-        lock->fd = openat(dir, LOCK_FILE, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
+    lock->fd =
+        dir >= 0 ? openat(dir, LOCK_FILE, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600) : -1;
+    const int error = lock->fd >= 0 && flock(lock->fd, LOCK_EX | LOCK_NB) == 0 ? 0 : errno;
+
+    if (dir >= 0)
         close(dir);
-    }
-    if (lock->fd >= 0 && flock(lock->fd, LOCK_EX | LOCK_NB) == 0)
+    if (error == 0)
         return true;
-    if (errno == EWOULDBLOCK)
+    if (error == EWOULDBLOCK)
         return storage_fail(s, "", "", "another backup is writing to this archive");
-    return storage_fail(s, "", "", "cannot lock it: %s", strerror(errno));
+    return storage_fail(s, "", "", "cannot lock it: %s", strerror(error));
 }
 
 struct storage_lock *storage_lock_acquire(struct storage *s)

@@ -239,7 +239,7 @@ static bool send_script(struct loader *l, const struct archive_row *row)
 static bool send_row(struct loader *l, const struct archive_file *file, struct archive_row *row)
 {
     bool is_script = row->key.data[0] == DATA_RESTORE_SCRIPT;
-    struct row_route route;
+    struct row_route route = {0};
 
     if (is_script && l->job->flushed_scripts >> file->database & 1)
         return true;

@@ -105,9 +105,9 @@ static const struct user *find_administrator(const struct restore_users *r, cons
 
     if (own != NULL && can_finish(r, own))
         return own;
-    for (const struct user *u = backup->users; u < backup->users + backup->count; u++)
-        if (can_finish(r, u))
-            return u;
+    for (size_t i = 0; i < backup->count; i++)
+        if (can_finish(r, &backup->users[i]))
+            return &backup->users[i];
     return NULL;
 }
 

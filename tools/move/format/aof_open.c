@@ -39,10 +39,18 @@ static bool read_base(struct aof *a, struct rdb_file *base, int fd, bool may_lac
 
 /* Directories. Each function reports a failure to `base`. */
 
+static int descriptor_of(DIR *directory)
+{
+    int fd = dirfd(directory);
+
+    ASSERT(fd >= 0);
+    return fd;
+}
+
 static int open_part(struct aof *a, DIR *directory, const char *name)
 {
     snprintf(a->part, sizeof a->part, "%s", name);
-    return openat(dirfd(directory), name, O_RDONLY | O_CLOEXEC);
+    return openat(descriptor_of(directory), name, O_RDONLY | O_CLOEXEC);
 }
 
 static void close_part(struct rdb_file *part, struct rdb_file *base)
@@ -168,7 +176,8 @@ static enum answer has_increments(const struct aof *a, const char *path, const c
     if (directory == NULL)
         return answer;
     if (find_manifest(&manifest, directory, name) &&
-        rdb_open(&manifest, openat(dirfd(directory), name, O_RDONLY | O_CLOEXEC | O_NONBLOCK),
+        rdb_open(&manifest,
+                 openat(descriptor_of(directory), name, O_RDONLY | O_CLOEXEC | O_NONBLOCK),
                  a->spool_directory) &&
         manifest.size <= MANIFEST_BYTES) {
         struct slice text = rdb_input_range(&manifest, 0, manifest.size);
@@ -178,7 +187,8 @@ static enum answer has_increments(const struct aof *a, const char *path, const c
             answer = is_valid ? ANSWER_NO : ANSWER_YES;
         while (answer == ANSWER_NO && aof_take_part(&text, &part) == 0) {
             if (part.type == 'i' &&
-                (fstatat(dirfd(directory), part.name, &status, 0) != 0 || status.st_size > 0))
+                (fstatat(descriptor_of(directory), part.name, &status, 0) != 0 ||
+                 status.st_size > 0))
                 answer = ANSWER_YES;
         }
     }
