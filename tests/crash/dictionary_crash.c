@@ -70,6 +70,8 @@ static void a_power_cut_leaves_every_row_its_dictionary(void **state)
 
     assert_int_equal(lmdb_env_settle(kit.env), 0);
     recorder_begin(kit.dir);
+    const size_t first = recorder_now(); /* the notes before it make the existing files */
+
     reopen();
     for (int step = 1; step <= STEPS; step++)
         write_step(t, (uint8_t)step);
@@ -78,7 +80,7 @@ static void a_power_cut_leaves_every_row_its_dictionary(void **state)
     recorder_end();
     file_path(cut, "%s-cut", kit.dir);
     for (uint64_t i = 0; i < states; i++) {
-        size_t moment = draw((uint32_t)recorder_now() + 1);
+        size_t moment = first + draw((uint32_t)(recorder_now() - first) + 1);
 
         recorder_make(cut, moment, &kit.rand);
         check_state(t, cut, moment);
