@@ -275,6 +275,11 @@ static uint64_t run_chaos(const struct sim_options *options)
     struct sim *s = dcs_create(options, &layout, 2);
 
     s->dcs->faultless = s->remote_repair_paused = faultless;
+    /* Only shipping may carry the writes, so a hint must outlast its wait behind a busy queue. */
+    if (faultless) {
+        s->hint_age_ms = 14000;
+        s->conf.late_after_ms = horizon_late_after(s->hint_age_ms);
+    }
     s->dcs->aims = sim_percent(s, 60);
     s->calm = faultless || sim_percent(s, 30); /* only the links between data centres fail */
     s->mergeable = sim_percent(s, 25);
