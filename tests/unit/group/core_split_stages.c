@@ -23,6 +23,7 @@ static int begin(void **state)
 static int end(void **state)
 {
     data_abort(*state);
+    memory_settle(&db.leader, false);
     database_free(&db);
     return 0;
 }
