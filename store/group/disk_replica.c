@@ -410,6 +410,7 @@ static int apply(void *context, const struct raft_entry *entry)
 {
     struct disk_replica *r = context;
     struct raft_base *applied = &r->rows->applied;
+    const size_t bulk_bytes = r->rows->live.overlay.bulks.bytes;
     uint64_t now_us = clock_mono_us();
     struct raft_config config;
     int err = 0;
@@ -441,6 +442,7 @@ static int apply(void *context, const struct raft_entry *entry)
         r->unflushed_bytes += DISK_ENTRY_HEAD + entry->data.len;
         r->last_applied_us = now_us;
         r->keys_counted = false;
+        copy_throttle_charge(&r->batches, r->rows->live.overlay.bulks.bytes - bulk_bytes, now_us);
     } else if (!r->rows->flushing) {
         r->flush_wanted = r->unflushed_bytes > 0;
     }
@@ -786,6 +788,7 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
                                                      *disk_jobs_steps(r->store->jobs),
                                      .snapshot_bytes = disk_snapshot_sent_bytes(r),
                                      .log_room_bytes = disk_retention_room(r),
+                                     .copy_due_ms = r->batches.due_us / 1000,
                                      .damaged = r->damaged,
                                      .unfit = r->space.admission == SPACE_FULL || r->stalled,
                                      .space = r->space.level,

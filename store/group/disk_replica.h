@@ -103,6 +103,7 @@ struct disk_replica {
     bool flush_wanted, flush_soon;
     bool starved;   /* apply() waits for the flushes of other replicas */
     bool throttled; /* the last apply() found no memory */
+    struct copy_throttle batches; /* of the applied row batches */
     bool
         between_fragments; /* the rows hold only some fragments of a batch, so no flush may begin */
     uint64_t last_applied_us;

@@ -18,6 +18,7 @@ struct group_disk_news {
     struct raft_point discard;
     uint64_t flushed_rows; /* rises while a flush makes room for apply(); 0: not counted */
     uint64_t snapshot_bytes, log_room_bytes; /* for raft_copy_set_sizes() */
+    uint64_t copy_due_ms; /* the node's throttle takes no more row batches before this time */
 
     bool damaged; /* a row or the rows' file is damaged; true until install() */
     bool unfit;   /* the disk is full, or a sync has stalled: another member should lead */

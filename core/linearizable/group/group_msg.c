@@ -116,6 +116,7 @@ int group_msg_encode_raft(struct buf *out, const struct raft_msg *m)
         count -= m->u.HEARTBEAT.retained == 0 ? 2 : 1;
     if (m->kind == RAFT_MSG_SNAPSHOT && m->u.SNAPSHOT.nonce == 0)
         count -= 3;
+    count -= m->kind == RAFT_MSG_APPEND_DONE && m->u.APPEND_DONE.pause_ms == 0;
     count -= m->kind == RAFT_MSG_SNAPSHOT_DONE && !m->u.SNAPSHOT_DONE.missing;
     return encode(out, (uint8_t)m->kind, fields, count);
 }

@@ -239,6 +239,11 @@ uint64_t raft_copy_writes_due_ms(const struct raft *r);
 void raft_copy_set_reader_behind(struct raft *r, bool is_behind);
 uint64_t raft_copy_reader_due_ms(const struct raft *r);
 
+/* This member's host wants no more rows of a restore or a split before that time. A follower tells its leader, whose host asks for the
+ * latest time of all members. Call it in each iteration. */
+void raft_copy_pause(struct raft *r, uint64_t until_ms);
+uint64_t raft_copy_paused_until_ms(const struct raft *r);
+
 struct raft_copy_status {
     uint64_t done_bytes, total_bytes; /* of the snapshot; the total is an estimate */
     uint64_t rate;                    /* recent bytes per second */

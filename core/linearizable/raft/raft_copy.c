@@ -125,6 +125,20 @@ void raft_copy_set_reader_behind(struct raft *r, bool is_behind)
         r->leader.throttle.reader_until_ms = is_behind ? r->now_ms + PAUSE_MAX_MS + INTERVAL_MS : 0;
 }
 
+void raft_copy_pause(struct raft *r, uint64_t until_ms)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    if (until_ms <= max_u64(r->copy_paused_until_ms, r->now_ms))
+        return;
+    r->copy_paused_until_ms = min_u64(until_ms, r->now_ms + PAUSE_MAX_MS);
+    r->follower.answer_due |= r->role != RAFT_LEADER;
+}
+
+uint64_t raft_copy_paused_until_ms(const struct raft *r)
+{
+    return r->copy_paused_until_ms;
+}
+
 void raft_copy_set_sizes(struct raft *r, uint64_t snapshot_bytes, uint64_t log_room_bytes)
 {
     CHECK_MAGIC(r, RAFT_MAGIC);

@@ -138,6 +138,7 @@ void raft_follow_flush(struct raft *r)
         return;
     ASSERT(r->role != RAFT_LEADER);
     uint8_t condition = raft_condition(r);
+    uint32_t pause_ms = (uint32_t)(max_u64(r->copy_paused_until_ms, r->now_ms) - r->now_ms);
 
     if (!f->answer_due && synced <= f->reported_synced && condition == f->reported_condition)
         return;
@@ -152,6 +153,7 @@ void raft_follow_flush(struct raft *r)
                                                            .base_index = r->base.index,
                                                            .condition = condition,
                                                            .full = f->full,
+                                                           .pause_ms = pause_ms,
                                                        }});
     f->reported_synced = synced;
     f->reported_condition = condition;

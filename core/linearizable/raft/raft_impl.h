@@ -187,6 +187,7 @@ struct raft {
     bool complete_flushed; /* as in struct raft_stored */
     uint8_t room;          /* RAFT_SHORT and RAFT_FULL */
     uint64_t slow_voter;   /* the last one that this replica has released, in any term */
+    uint64_t copy_paused_until_ms; /* see raft_copy_pause() */
     bool damaged, unfit;
     uint8_t degraded; /* 0, RAFT_BAD_LINK or RAFT_DEGRADED; more is worse */
 

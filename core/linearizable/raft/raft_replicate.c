@@ -87,6 +87,7 @@ int raft_replicate_on_done(struct raft *r, struct raft_peer *p,
     p->heard_ms = r->now_ms;
     p->condition = m->condition;
     p->base_index = m->base_index;
+    raft_copy_pause(r, r->now_ms + m->pause_ms);
     p->round = max_u64(p->round, m->round);
     p->match = max_u64(p->match, m->synced);
     uint64_t in_flight = p->window.bytes;

@@ -62,8 +62,8 @@ static enum shard_answer ingest(struct group_batch *b, struct data_txn *txn,
     txn->installs = true;
     data_split_add_records(txn, copy, records);
     /* Clients may be waiting for the pages after the first pass. */
-    if (step->rows == 0)
-        copy_throttle_charge(&b->lead->ingest, records.len, b->set->now_ms * 1000);
+    if (step->rows != 0)
+        b->lead->copy_due_ms = 0;
     copy->step++;
     data_split_save(txn, split);
     return SHARD_DONE;

@@ -80,7 +80,7 @@ def a_refill_charges_its_senders_and_its_receiver():
 def a_backup_and_a_restore_charge_the_nodes():
     backup = os.path.join(folder.name, "backup")
     assert sum(tool("backup", backup)) > 1.8 * DATA
-    assert sum(tool("restore", backup, "--db", 1, "--into", 2)) > 0.9 * DATA
+    assert min(tool("restore", backup, "--db", 1, "--into", 2)) > 0.9 * DATA
     check(2)
     assert sum(tool("restore", backup, "--db", 0, "--replace")) > 0.9 * DATA
     check(0)
@@ -96,7 +96,8 @@ def an_export_and_an_import_charge_the_nodes():
 
 @case
 def a_split_charges_the_nodes():
-    assert sum(tool("database", "shard", 1, 2, copies=False)) > 0.9 * DATA
+    charges = tool("database", "shard", 1, 2, copies=False)
+    assert sum(charges) > 0.9 * DATA and min(charges) > 0.3 * DATA, charges
     check(1)
 
 

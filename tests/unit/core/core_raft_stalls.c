@@ -94,6 +94,20 @@ static void the_preferred_leader_stands_first(void **state)
     }
 }
 
+static void a_busy_follower_pauses_the_copies_of_its_leader(void **state)
+{
+    (void)state;
+    raft_copy_pause(B->raft, kit.now_ms + 100);
+    raft_copy_pause(C->raft, kit.now_ms + 40);
+    kit_exchange(3);
+    assert_int_equal(raft_copy_paused_until_ms(A->raft), kit.now_ms + 100);
+    assert_int_equal(raft_copy_writes_due_ms(A->raft), 0);
+
+    raft_copy_pause(C->raft, kit.now_ms + LONG_STALL_MS);
+    kit_exchange(3);
+    assert_int_equal(raft_copy_paused_until_ms(A->raft), kit.now_ms + 250);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, kit_start, kit_stop)
 
 int main(void)
@@ -104,6 +118,7 @@ int main(void)
         TEST(a_stall_of_all_replicas_causes_no_election),
         TEST(repeated_stalls_extend_a_timeout_only_once),
         TEST(the_preferred_leader_stands_first),
+        TEST(a_busy_follower_pauses_the_copies_of_its_leader),
     };
 
     kit.grace_ms = GRACE_MS;

@@ -539,10 +539,10 @@ static void start_reads(struct machine *m, struct group_replica *r)
     ASSERT(group_rows_savepoint(b->rows) == b->start);
 }
 
-/* Writes wait for disk space, for a member that must catch up, and for the throttle of a split that fills this shard. */
+/* Writes wait for disk space, for a member that must catch up, and for the throttle of a copy that fills this shard. */
 static uint64_t writes_due_ms(const struct group_replica *r)
 {
-    return group_max(group_max(r->lead->throttled_until_ms, r->lead->ingest.due_us / 1000),
+    return group_max(group_max(r->lead->throttled_until_ms, r->lead->copy_due_ms),
                      raft_copy_writes_due_ms(r->raft));
 }
 

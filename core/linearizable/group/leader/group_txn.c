@@ -65,6 +65,7 @@ static int put_batch(void *batch, const struct data_effect *effect)
     if (ring_protocol(b->set->view) < PROTOCOL_ROW_BATCHES || b->lead->row_observers > 0)
         return DATA_DECLINED;
     b->written += effect->row.value.len;
+    b->lead->copy_due_ms = raft_copy_paused_until_ms(b->replica->raft);
     return group_rows_add_bulk(accessed(b)->rows, effect);
 }
 

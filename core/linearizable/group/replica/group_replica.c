@@ -345,6 +345,7 @@ static bool collect_news(struct group_replica *r, uint64_t *flushed_rows)
     if (!r->damaged)
         raft_compact(r->raft, &news.discard);
     raft_copy_set_sizes(r->raft, news.snapshot_bytes, news.log_room_bytes);
+    raft_copy_pause(r->raft, news.copy_due_ms);
     raft_copy_set_floor(r->raft, s->options.throttle_floor);
     /* A stretched group may have voters that are not held. */
     bool yields = group_failover_is_held(r) && group_is_distant(s->view, r->database);
