@@ -3,6 +3,7 @@
 #include "workers/available/replica/coord_host.h"
 
 #include "base/clock.h"
+#include "base/copy_throttle.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "core/available/coord/coord_event.h"
@@ -21,10 +22,11 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define KEY_TEXT   64
-#define PILING_US  60000000u
-#define APPEND_MIN (16u << 10) /* a smaller batch is not worth the syncs of a commit */
-#define DEAD_BYTES (64u << 20) /* of values dropped as dead that are kept in one run */
+#define KEY_TEXT     64
+#define PILING_US    60000000u
+#define APPEND_MIN   (16u << 10) /* a smaller batch is not worth the syncs of a commit */
+#define APPENDS_HELD 64
+#define DEAD_BYTES   (64u << 20) /* of values dropped as dead that are kept in one run */
 
 static int host_send(void *arg, uint16_t member, uint16_t worker, const struct msg *m)
 {
@@ -118,10 +120,32 @@ static int host_store(void *arg, uint32_t partition, const struct position *pos,
 /* A callback of the store has room only for the token. */
 static struct worker *appender;
 
+/* The coordinator of a batch waits for every replica. So each holds its answers back for its node's throttle. */
+static struct {
+    struct copy_throttle throttle;
+    struct loop_timer timer;
+    uint64_t tokens[APPENDS_HELD];
+    size_t count;
+} appended;
+
+static void release_appended(void *w)
+{
+    while (appended.count > 0)
+        on_fetched(w, appended.tokens[--appended.count]);
+}
+
 static void on_appended(void *token, const struct store_appended *result)
 {
-    (void)result;
-    on_fetched(appender, (uintptr_t)token);
+    uint64_t now_us = appender->engine.now_us;
+    uint64_t due_us = copy_throttle_charge(&appended.throttle, result->rows.plain_bytes, now_us);
+
+    if (due_us <= now_us || appended.count == APPENDS_HELD) {
+        on_fetched(appender, (uintptr_t)token);
+        return;
+    }
+    if (appended.count == 0)
+        loop_arm(appender->loop, &appended.timer, due_us, release_appended, appender);
+    appended.tokens[appended.count++] = (uintptr_t)token;
 }
 
 static int host_append(void *arg, uint32_t partition, struct slice batch, uint64_t expected_rows,
