@@ -120,7 +120,7 @@ struct worker {
         struct log_limit log;
     } cut_off;
     uint64_t serving_us; /* since when it has a ring and accepts clients; 0: not yet */
-    uint64_t part_until_us, drained_from_us, drain_deadline_us;
+    uint64_t parting_from_us, parting_us, drained_from_us, drain_deadline_us;
     bool draining, listens;
 
     /* For workers/available/replica/. The vnodes that a ring wanted have been made, or (not `all`) what could be. */

@@ -528,13 +528,16 @@ static void on_drain_look(void *arg)
     loop_stop(w->loop);
 }
 
-/* What a client has sent when its connection ends is lost, and not every library sends it again. */
+/* What a client has sent when its connection ends is lost, and not every library sends it again.
+ * A client that is redirected too early gets this node back in another node's map, and then waits for it (see tell_losses()). */
 static void on_parting(void *arg)
 {
     struct worker *w = arg;
-    uint64_t now = loop_now_us(w->loop);
+    uint64_t now = loop_now_us(w->loop), elapsed_us = now - w->parting_from_us;
 
-    if (now < w->part_until_us && w->clients->cluster_clients > 0) {
+    w->engine.departed |= w->clients->cluster_clients == 0 || elapsed_us >= w->parting_us ||
+                          (elapsed_us >= ENDED_US && link_set_left(w->links));
+    if (elapsed_us < 2 * w->parting_us && w->clients->cluster_clients > 0) {
         loop_arm(w->loop, &w->drain_timer, now + DRAIN_LOOK_US, on_parting, w);
         return;
     }
@@ -550,7 +553,7 @@ static void on_handing_over(void *arg)
     uint64_t now = loop_now_us(w->loop);
     bool unfinished = group_host_leads(w) || !sentinel_is_settled(w->clients);
 
-    if (now < w->part_until_us && unfinished) {
+    if (now < w->parting_from_us + w->parting_us && unfinished) {
         loop_arm(w->loop, &w->drain_timer, now + DRAIN_LOOK_US, on_handing_over, w);
         return;
     }
@@ -572,6 +575,7 @@ void worker_turn_drain(struct worker *w)
     link_set_leave(w->links);
     group_host_stop(w);
     w->drain_deadline_us = now + patience_us;
-    w->part_until_us = now + (patience_us / 2 < PARTING_US ? patience_us / 2 : PARTING_US);
+    w->parting_from_us = now;
+    w->parting_us = patience_us / 4 < PARTING_US ? patience_us / 4 : PARTING_US;
     on_handing_over(w);
 }

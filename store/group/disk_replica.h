@@ -101,8 +101,8 @@ struct disk_replica {
     /* What was applied since the last flush began. */
     uint64_t unflushed_bytes, first_applied_us;
     bool flush_wanted, flush_soon;
-    bool starved;   /* apply() waits for the flushes of other replicas */
-    bool throttled; /* the last apply() found no memory */
+    bool starved;                 /* apply() waits for the flushes of other replicas */
+    bool throttled;               /* the last apply() found no memory */
     struct copy_throttle batches; /* of the applied row batches */
     bool
         between_fragments; /* the rows hold only some fragments of a batch, so no flush may begin */

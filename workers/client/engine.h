@@ -157,8 +157,9 @@ struct engine {
     /* How many times nodes have been lost, by now known to all others. */
     uint64_t losses;
 
-    /* This node is about to end: cluster clients are sent to the others. */
+    /* This node is about to end. */
     bool leaving;
+    bool departed; /* the others know that, so the slot map leaves this node out */
 
     /* The ring as this worker sees it; NULL before the first view. Replaced between turns. */
     const struct ring_view *view;

@@ -10,7 +10,7 @@
 bool route_is_up(const struct engine *e, uint16_t member)
 {
     if (member == e->view->self)
-        return !e->leaving;
+        return !e->departed;
     return e->view->members[member].state <= MEMBER_SUSPECT && !e->ended(e->arg, member);
 }
 

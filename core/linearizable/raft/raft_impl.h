@@ -183,10 +183,10 @@ struct raft {
 
     struct raft_point base, last;
     uint64_t synced, commit, applied, complete;
-    uint64_t staged_index; /* the start of a staged snapshot that can be resumed, or 0 */
-    bool complete_flushed; /* as in struct raft_stored */
-    uint8_t room;          /* RAFT_SHORT and RAFT_FULL */
-    uint64_t slow_voter;   /* the last one that this replica has released, in any term */
+    uint64_t staged_index;         /* the start of a staged snapshot that can be resumed, or 0 */
+    bool complete_flushed;         /* as in struct raft_stored */
+    uint8_t room;                  /* RAFT_SHORT and RAFT_FULL */
+    uint64_t slow_voter;           /* the last one that this replica has released, in any term */
     uint64_t copy_paused_until_ms; /* see raft_copy_pause() */
     bool damaged, unfit;
     uint8_t degraded; /* 0, RAFT_BAD_LINK or RAFT_DEGRADED; more is worse */

@@ -587,6 +587,9 @@ static void who_is_about_to_end_sends_cluster_clients_to_others(void **state)
     assert_int_equal(fake->clients->cluster_clients, 1);
     fake->engine.leaving = true;
     put_text(pair[0], "SET foo 1\r\n");
+    assert_string_equal(got(pair[0]), "+OK\r\n"); /* the others' maps may still name this node */
+    fake->engine.departed = true;
+    put_text(pair[0], "SET foo 1\r\n");
     assert_memory_equal(got(pair[0]), "-MOVED 12182 127.0.0.2:700", 26);
     /* Who would not send them again is served, and so is who comes to the front port. */
     put_text(pair[0], "SET foo 1\r\nGET foo\r\n");
