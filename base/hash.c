@@ -1,17 +1,22 @@
-/* Hashes. xxhash.h is included here alone, so that one build of it serves everyone. */
+/* Hashes. xxhash.h is included only here and in hash_wide.c, so that one build of it serves everyone. */
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
 #include "base/hash.h"
 #include "base/hash_secret.h"
+#include "base/hash_wide.h"
 
 uint64_t hash64(const void *data, size_t len)
 {
-    return XXH3_64bits(data, len);
+    return len > XXH3_MIDSIZE_MAX ? hash64_seed(data, len, 0) : XXH3_64bits(data, len);
 }
 
 uint64_t hash64_seed(const void *data, size_t len, uint64_t seed)
 {
+#if HASH_HAS_WIDE
+    if (len > XXH3_MIDSIZE_MAX && __builtin_cpu_supports("avx2"))
+        return hash_wide_seed(data, len, seed);
+#endif
     return XXH3_64bits_withSeed(data, len, seed);
 }
 
