@@ -166,3 +166,13 @@ int row_batch_open(struct row_batch *b, struct slice bytes)
     b->rest = bytes;
     return 0;
 }
+
+void row_batch_move(struct row_batch *b, const uint8_t *from, const uint8_t *to)
+{
+    ASSERT(b->rows > 0);
+    b->rest.data = to + (b->rest.data - from);
+    b->first.data = to + (b->first.data - from);
+    b->last.data = to + (b->last.data - from);
+    for (struct dictionary *d = b->dictionaries; d < b->dictionaries + b->dictionary_count; d++)
+        d->bytes.data = to + (d->bytes.data - from);
+}

@@ -62,6 +62,9 @@ struct row_batch {
  * of a batch that no member has written. -ERR_CORRUPT or -ERR_VERSION. */
 int row_batch_open(struct row_batch *b, struct slice bytes);
 
+/* Let an open batch read a copy of its bytes, which began at `from`. */
+void row_batch_move(struct row_batch *b, const uint8_t *from, const uint8_t *to);
+
 /* False at the end. */
 bool row_batch_next(struct row_batch *b, struct slice *key, struct stored_value *value);
 

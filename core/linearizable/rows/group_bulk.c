@@ -5,7 +5,6 @@
 
 #include <stdlib.h>
 
-/* The rows of a batch must point into the item's own copy, so the places are added once it is open. */
 int group_bulk_new(const struct data_effect *effect, struct group_bulk **out)
 {
     const struct data_row row = effect->row;
@@ -25,8 +24,9 @@ int group_bulk_new(const struct data_effect *effect, struct group_bulk **out)
     *bulk = (struct group_bulk){
         .effect = {effect->kind, {slice_of(key, row.key.len), slice_of(value, row.value.len)}},
         .bytes = head + row.key.len + row.value.len};
+    bulk->rows = rows;
     if (rows.rows > 0)
-        ASSERT(data_effects_open_batch(&bulk->effect, &bulk->rows) == 0);
+        row_batch_move(&bulk->rows, row.value.data, value);
     for (struct group_bulk_place *p = bulk->places; p < bulk->places + rows.rows; p++) {
         struct stored_value stored;
         struct slice found;
