@@ -36,6 +36,7 @@ static_assert(sizeof(void *) == 8,
 enum {
     MAX_READERS = 126,
     MAP_FIRST = 8 << 20,
+    COPY_AHEAD = 20 << 20, /* more than one step of a copy writes */
 };
 
 static const char *const db_names[LMDB_DBS] = {
@@ -565,12 +566,18 @@ int lmdb_env_fd(const struct lmdb_env *e)
     return mdb_env_get_fd(e->env, &fd) == 0 ? fd : -1;
 }
 
+void lmdb_write_expect_copy(struct lmdb_env *e)
+{
+    e->copy_until = lmdb_env_bytes(e) + COPY_AHEAD;
+}
+
 static void prepare_growth(struct lmdb_env *e)
 {
     uint64_t used = lmdb_env_bytes(e);
     mdb_filehandle_t fd;
 
-    if (used <= e->map_bytes && mdb_env_get_fd(e->env, &fd) == 0) /* else: a damaged meta page */
+    if (used >= e->copy_until && used <= e->map_bytes &&
+        mdb_env_get_fd(e->env, &fd) == 0) /* else: a damaged meta page */
         lmdb_file_prepare_growth(fd, used, &e->prepared);
 }
 

@@ -181,6 +181,8 @@ void **lmdb_write_memory(struct lmdb_env *e);
  * error from commit other than -ERR_DISKFULL the environment must not be used again. Get, seek, step and back follow the thread's
  * mode of reading (residency.h). */
 int lmdb_write_begin(struct lmdb_env *e);
+/* The file is about to grow by the rows of a copy. The kernel may then cache its next MiBs in large pieces, which halves the cost of writing them. */
+void lmdb_write_expect_copy(struct lmdb_env *e);
 /* Does the database exist? Also outside of a transaction. */
 bool lmdb_write_has(const struct lmdb_env *e, enum lmdb_db db);
 /* It rises with every transaction and every write. */

@@ -40,6 +40,7 @@ struct lmdb_env {
     MDB_txn *check_txn; /* see lmdb_reader_check_step() */
     struct lmdb_tree_walk *check_walk;
     uint64_t map_bytes;
+    uint64_t copy_until;     /* it does nothing below this size: lmdb_write_expect_copy() */
     uint64_t prepared;       /* bytes of the file up to which prepare_growth() has been */
     uint64_t preloaded;      /* ... and lmdb_env_preload() */
     struct lmdb_cursor data; /* the reader's cursor on LMDB_DATA */

@@ -566,6 +566,8 @@ void runs_put_stored(struct runs_batch *b, enum lmdb_db table, struct slice key,
 {
     struct slice bytes = value->bytes;
 
+    if (b->written_tables == 0)
+        lmdb_write_expect_copy(b->edit.env);
     if (stored_value_is_compressed(value) && b->options.encoding == RUNS_COMPRESSED &&
         has_long_rows(table) && packed_write_accepts(&b->packed, value))
         b->compressed = value;
