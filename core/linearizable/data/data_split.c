@@ -12,7 +12,7 @@
 #include "core/linearizable/data/data_stage.h"
 #include "core/planted.h"
 
-#define TRIM_BYTES (256u << 10) /* that one step reads */
+#define TRIM_BYTES (1u << 20) /* that one step reads */
 
 #define BATCH_MARK 0 /* is no kind of effect */
 

@@ -199,6 +199,7 @@ struct round {
     struct group_sweep_plan plan;
     bool paused;      /* by CLIENT PAUSE */
     bool has_garbage; /* a job has left some, or cannot tell yet */
+    bool is_trimming; /* a split's foreign keys are left */
     bool gave_up;     /* a step has, among deleted rows */
     uint64_t lease_deadline_ms;
 };
@@ -267,7 +268,7 @@ static uint64_t delete_garbage(struct round *round, struct data_txn *txn, uint32
     bool left = false;
 
     if (!keeps_garbage(txn)) {
-        left = round->plan.trims && data_split_trim_step(txn, most);
+        left = round->is_trimming = round->plan.trims && data_split_trim_step(txn, most);
         left |= data_reclaim_step(txn, most) || data_script_reclaim(txn, most);
         left |= data_stream_reclaim_step(txn, most);
     }
@@ -347,6 +348,8 @@ uint64_t group_sweep(struct group_batch *b)
             delay_ms = group_min(delay_ms, run_job(&round, job));
         if (round.gave_up)
             return 0;
+        /* Each sweep waits for a commit, so the usual steps would take longer than the split's copy. */
+        rounds = round.is_trimming ? URGENT_STEPS : rounds;
         l->sweep_retries = 0;
         l->leases.deadline_ms = round.lease_deadline_ms;
         l->debt.cold = group_min(l->debt.cold, l->debt.work);
