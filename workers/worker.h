@@ -91,7 +91,7 @@ struct worker {
     struct {
         int fd; /* what the kernel counts of this thread; -1: nothing */
         uint64_t seen_us, waited_ns;
-        uint64_t used_us, group_syncs;
+        uint64_t used_us, group_syncs, copied_bytes;
         struct roam roam;
     } cpu; /* see worker_cpu.c */
     struct {

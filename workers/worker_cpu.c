@@ -17,8 +17,9 @@
 #include <string.h>
 #include <unistd.h>
 
-#define AMPLE_PERCENT 30u /* of the time, waited for a CPU: it is not short any more */
-#define FULL_PERCENT  80u /* of one CPU, used by all threads together */
+#define AMPLE_PERCENT 30u        /* of the time, waited for a CPU: it is not short any more */
+#define COPY_BYTES    (1u << 20) /* between two looks: the node is copying data */
+#define FULL_PERCENT  80u        /* of one CPU, used by all threads together */
 
 /* The supervisor pins a worker before it executes, so the kernel's default already allocates locally. An explicit policy
  * keeps it so while the worker is unpinned, and exempts the worker from the page faults of automatic NUMA balancing. */
@@ -67,6 +68,15 @@ static bool crowds_itself(struct worker *w, uint64_t used_percent)
     return stats.syncs != syncs_before && used_percent >= FULL_PERCENT;
 }
 
+/* The threads that write a copy wait for the CPU unnoticed, while the loop has little to do. */
+static bool is_copying(struct worker *w)
+{
+    uint64_t before = w->cpu.copied_bytes;
+
+    w->cpu.copied_bytes = w->board->copies.bytes;
+    return w->cpu.copied_bytes >= before + COPY_BYTES;
+}
+
 void worker_cpu_turn(struct worker *w)
 {
     uint64_t waited_ns, now_us = w->engine.now_us;
@@ -84,9 +94,11 @@ void worker_cpu_turn(struct worker *w)
         counter_set(&w->seg.body->counters, CTR_cpu_wait_percent, percent);
         if (percent >= WORKER_CPU_SHORT_PERCENT || percent < AMPLE_PERCENT)
             store_set_cpu_short(w->store, percent >= WORKER_CPU_SHORT_PERCENT);
+        bool copies = is_copying(w);
+
         if (w->conf.node.cpu_pin)
-            roam_look(&w->cpu.roam, getppid(), crowds_itself(w, used_percent) ? 100 : percent,
-                      now_us);
+            roam_look(&w->cpu.roam, getppid(),
+                      crowds_itself(w, used_percent) || copies ? 100 : percent, now_us);
         counter_set(&w->seg.body->counters, CTR_cpu_roaming, roam_is_away(&w->cpu.roam));
     }
     w->cpu.seen_us = now_us;
