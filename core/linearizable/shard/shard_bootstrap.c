@@ -9,6 +9,9 @@
  * waits as long for the shards of an earlier driver's attempt. */
 #define PREFERENCE_ELECTIONS 10
 
+/* A bootstrap takes several round trips, each of which the driver's next request starts. It asks this often at first. */
+#define FIRST_RETRY_MS 20
+
 /* A replica. */
 
 /* A shard that opened before it had its voters would keep its keys on a single node. */
@@ -60,6 +63,9 @@ void shard_bootstrap_on_request(struct group_replica *r, struct group_peer from,
     else if (era < m->attempt && !is_open && status.recoverable)
         answer.voter = status.vote.voter;
     answer.ready = era >= m->attempt && group_lead_serves(r) && has_voters(r);
+    /* Only a heartbeat invites a voter. */
+    if (era >= m->attempt && r->lead != NULL && !answer.ready)
+        s->ping_due_ms = s->due_ms = 0;
     if (answer.voter != 0 || answer.ready)
         group_link_send(s, from, r->group,
                         &(struct group_msg){GROUP_MSG_BOOTSTRAPPED, .u.BOOTSTRAPPED = answer});
@@ -142,5 +148,7 @@ uint64_t shard_bootstrap_turn(struct shard_split *split)
                     .u.BOOTSTRAP = {.attempt = raft_rank(s->failover[split->database], f->attempt),
                                     .voter = f->shards[shard].first_voter}});
     }
-    return f->due_ms = s->now_ms + group_retry_ms(s);
+    uint64_t wait_ms = group_max(FIRST_RETRY_MS, (s->now_ms - f->since_ms) / 4);
+
+    return f->due_ms = s->now_ms + group_min(wait_ms, group_retry_ms(s));
 }

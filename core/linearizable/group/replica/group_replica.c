@@ -400,8 +400,11 @@ static void end_replica(struct group_replica *r)
         close_disk(r, GROUP_CLOSE_SUPERSEDED, LIFE_ABSENT);
         return;
     }
-    notify(r,
-           raft_ended(r->raft) == RAFT_SUPERSEDED ? GROUP_EVENT_SUPERSEDED : GROUP_EVENT_RELEASED);
+    /* The bootstrap of a new shard starts an era too. No keys are lost by that. */
+    bool is_open = group_shard(r->group) >> r->set->open_bits[r->database] == 0;
+
+    notify(r, raft_ended(r->raft) == RAFT_SUPERSEDED && is_open ? GROUP_EVENT_SUPERSEDED
+                                                                : GROUP_EVENT_RELEASED);
     close_disk(r, GROUP_CLOSE_DELETE, LIFE_ABSENT);
 }
 
