@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "core/linearizable/data/data_key.h"
+#include "core/planted.h"
 
 int data_stage_decode_head(const struct stored_value *value, struct buf *scratch,
                            struct data_head *head, struct slice *name)
@@ -55,7 +56,8 @@ void data_stage_index_batch(struct data_txn *txn, struct row_batch batch, uint64
         data_txn_row_id(txn, key, &id);
         if (overlaps)
             data_key_unstage(txn, id, false, keys, expiring);
-        data_key_index_staged(txn, data_staged_epoch(txn), id, &head);
+        if (!COORD_BUG(GROUP_SPLIT_BATCH_LACKS_EXPIRY))
+            data_key_index_staged(txn, data_staged_epoch(txn), id, &head);
         (*keys)++;
         *expiring += head.expiry_ms != 0;
     }

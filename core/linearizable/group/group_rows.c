@@ -506,7 +506,8 @@ static int get_below(struct group_rows *rows, struct slice key, uint32_t hash, u
     struct group_bulk_row row =
         bulks->count > 0 ? group_bulk_find(bulks, key) : (struct group_bulk_row){0};
 
-    if (row.batch == NULL)
+    if (row.batch == NULL ||
+        (COORD_BUG(GROUP_SPLIT_BATCH_UNREAD) && !group_bulk_is_span(row.batch)))
         return group_cache_get(&rows->cache, key, hash, value) ? 0 : GROUP_ROWS_NOT_CACHED;
     if (row.batch->index > *seen_index)
         *seen_index = row.batch->index;
