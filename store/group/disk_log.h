@@ -125,6 +125,7 @@ struct disk_log {
         bool taken;
     } spares[DISK_SPARES];
     uint64_t spare_made_us;
+    uint64_t small_sync_bytes, large_sync_bytes; /* since then */
 
     /* The jobs, each with its input and output. */
     struct {
@@ -155,6 +156,7 @@ struct disk_log {
         struct disk_job job;
         uint64_t segment; /* to recycle or delete; 0: make a new spare, or delete it for 0 bytes */
         uint64_t bytes;
+        bool fills; /* a new spare with zeros */
         int slot;
         int status;
     } upkeep;

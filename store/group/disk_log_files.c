@@ -20,6 +20,7 @@
 enum {
     GROWTH = 8, /* from one segment to the next */
     OVERSIZED_MIN = 4 << 20,
+    LARGE_SYNC = 128 << 10,
     RECYCLED_MOST = 64, /* segments that wait to become spares */
     BUSY_US = 3000000,
     RETRY_US = 250000
@@ -241,6 +242,8 @@ static void end_sync(struct disk_job *job)
 
     finish_sync(l);
     disk_shared_end_sync(l->shared, l);
+    *(l->synced - before >= LARGE_SYNC ? &l->large_sync_bytes : &l->small_sync_bytes) +=
+        l->synced - before;
     l->stats->written_bytes += l->synced - before;
     l->stats->syncs += l->sync.kind == DISK_SYNC_CHECKPOINT;
     if (l->sync.kind != DISK_SYNC_SHARED)
@@ -289,16 +292,16 @@ int disk_log_sync_now(struct disk_log *l)
 }
 
 /* Upkeep. A sync of blocks that were written before changes no metadata, so a spare is either filled with
- * zeros or recycled. */
+ * zeros or recycled. For large syncs the zeros would cost more than the metadata. */
 
-static int make_spare(const char *path, uint64_t bytes)
+static int make_spare(const char *path, uint64_t bytes, bool fills)
 {
     ASSERT(bytes > 0 && bytes % FILE_PAGE == 0);
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
 
     if (fd < 0)
         return err_from_errno(errno);
-    int err = disk_dir_fill(fd, 0, bytes);
+    int err = !fills && fallocate(fd, 0, 0, (off_t)bytes) == 0 ? 0 : disk_dir_fill(fd, 0, bytes);
 
     if (err == 0)
         err = file_sync(fd);
@@ -324,7 +327,7 @@ static void run_upkeep(struct disk_job *job)
     if (l->upkeep.segment == 0 && l->upkeep.bytes == 0)
         *status = unlink(spare) == 0 ? 0 : err_from_errno(errno);
     else if (l->upkeep.segment == 0)
-        *status = make_spare(spare, l->upkeep.bytes);
+        *status = make_spare(spare, l->upkeep.bytes, l->upkeep.fills);
     else /* the old name must be gone for good before the content changes */
         *status = rename(path, spare) == 0 ? file_sync_dir(l->dir) : err_from_errno(errno);
 }
@@ -449,6 +452,8 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct spac
     if (l->upkeep.slot != DISK_NO_SLOT) {
         l->spares[l->upkeep.slot].bytes = 0;
         l->spare_made_us = now_us;
+        l->upkeep.fills = l->small_sync_bytes >= l->large_sync_bytes;
+        l->small_sync_bytes = l->large_sync_bytes = 0;
     }
     l->upkeep.job.run = run_upkeep;
     l->upkeep.job.done = end_upkeep;
