@@ -31,6 +31,8 @@ struct coord_host {
     /* As load, but it may return the object's summary (core/available/object/object_summary.h). May be NULL. */
     int (*load_summary)(void *arg, uint32_t partition, const struct position *pos, struct slice key,
                         struct slice *object);
+    /* Up to LIMIT_PREFETCH keys will be loaded soon. May be NULL. */
+    void (*prefetch)(void *arg, const struct position *positions, uint32_t count);
     /* All loads return -ERR_COLD instead of waiting for the disk. `fetch` then starts to read all that they have
      * missed, and the host calls coord_fetched() later; or it returns -ERR_BUSY. May be NULL if nothing is ever cold. */
     int (*fetch)(void *arg, uint64_t token);

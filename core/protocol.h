@@ -34,6 +34,10 @@
 #define PROTOCOL_SPAN_DELETES 10
 /* The first version in which values may be compressed with a dictionary. */
 #define PROTOCOL_DICTIONARIES 10
+/* The first version in which the reads of database 0 share a message to a replica. */
+#define PROTOCOL_SHARED_READS 10
+/* The first version in which a coordinator tells a shard that its APPLY may wait for a later sync. */
+#define PROTOCOL_LATE_SYNCS 10
 
 struct protocol_range {
     uint8_t oldest, newest;

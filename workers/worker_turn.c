@@ -281,7 +281,7 @@ static bool end_turn(void *arg)
         }
         w->turn_started_us = 0;
     }
-    return false;
+    return w->coord != NULL && coord_has_unsent_reads(w->coord);
 }
 
 /* Other nodes may have gone on without this worker, or without a local worker that coordinates its requests. */

@@ -124,6 +124,7 @@ DEGRADED_AWAITED 40 : at node .* waits for a degraded node
 NO_LAST_RESORT 6 : at node .* failed with UNAVAILABLE
 STALLED_JOURNAL_ACCEPTS 40 : at node .* failed with
 LINK_END_COORDINATES 40 : no order of .* concurrent commands on value .* explains their replies
+SHARED_READ_IGNORES_ANSWER 40 --shared : misses an acknowledged write although all nodes are up
 COLD_IS_MISSING 6 --cold : an object claims to have seen write .*, which nothing supersedes, and does not have it
 JOIN_KEEPS_REMOVED 6 : has .*, and its history gives
 JOIN_KEEPS_OLD_TOTAL 6 : has .*, and its history gives

@@ -148,8 +148,10 @@ struct sim *command_start_cluster(const struct sim_options *options, uint32_t le
     struct sim *s = calloc(1, sizeof *s);
 
     ASSERT(s != NULL && buf_append(&all, &s, sizeof(void *)) == 0);
-    s->options =
-        (struct sim_options){.seed = options->seed, .log = options->log, .cold = options->cold};
+    s->options = (struct sim_options){.seed = options->seed,
+                                      .log = options->log,
+                                      .cold = options->cold,
+                                      .shared = options->shared};
     streams_seed(&s->streams, ~options->seed);
     s->commands = s->calm = true;
     set_up(s, leaf_bytes);

@@ -180,6 +180,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
         printf(" --early");
     if (b->options.cold)
         printf(" --cold");
+    if (b->options.shared)
+        printf(" --shared");
     if (b->options.nodes != 0)
         printf(" --nodes %u", b->options.nodes);
     if (b->options.ops != 0)
@@ -290,7 +292,8 @@ static void usage(FILE *out)
     fprintf(
         out,
         "usage: sim --seeds A-B [--bug NAME] [--jobs J] [--nodes N] [--ops N] [--trace] "
-        "[--log] [--ring] [--repair] [--early] [--cold] [--groups] [--shards] [--mergeable] "
+        "[--log] [--ring] [--repair] [--early] [--cold] [--shared] [--groups] [--shards] "
+        "[--mergeable] "
         "[--splits] [--archives] [--placement] [--datacenters] [--scene NAME] [--until-failure]\n"
         "       sim --list-bugs | --check-replay\n"
         "Each seed simulates database 0, and then the linearizable databases;\n"
@@ -315,6 +318,7 @@ static void usage(FILE *out)
         "speak;\n"
         "--followers is --groups with clients that read from followers;\n"
         "--cold has requests of database 0 wait for pages that are not in memory;\n"
+        "--shared has the reads of database 0 share their messages to a replica;\n"
         "--trace prints the trace hash of each seed, --log every event;\n"
         "--check-replay runs the seeds twice and compares the traces.\n");
 }
@@ -374,6 +378,7 @@ int main(int argc, char **argv)
                                             {"repair", no_argument, NULL, 'e'},
                                             {"early", no_argument, NULL, 'E'},
                                             {"cold", no_argument, NULL, 'c'},
+                                            {"shared", no_argument, NULL, 1},
                                             {"log", no_argument, NULL, 'l'},
                                             {"list-bugs", no_argument, NULL, 'L'},
                                             {"check-replay", no_argument, NULL, 'R'},
@@ -433,6 +438,8 @@ int main(int argc, char **argv)
             b.options.repair = true;
         else if (c == 'c')
             b.options.cold = true;
+        else if (c == 1)
+            b.options.shared = true;
         else if (c == 'E')
             b.options.early = true;
         else if (c == 't')
@@ -459,7 +466,7 @@ int main(int argc, char **argv)
         b.mergeable = true; /* also with a bug of the strings */
         b.database_0 = false;
     }
-    if (b.options.ring || b.options.repair || b.options.early || b.options.cold)
+    if (b.options.ring || b.options.repair || b.options.early || b.options.cold || b.options.shared)
         b.groups = false;
     if (b.options.ring || b.options.repair || b.options.early || b.options.nodes != 0)
         b.datacenters = false;

@@ -16,7 +16,8 @@
 
 #include <stdlib.h>
 
-#define RUBBISH (256u << 10) /* bytes */
+#define LONG_TURN_US 500u
+#define RUBBISH      (256u << 10) /* bytes */
 
 enum { HANDOFFS = 8, SHIPMENTS = 32, SHIP_TIMEOUT_MS = 2000 };
 
@@ -572,7 +573,12 @@ bool worker_request(struct worker *w, struct request *r)
     if (rc != 0 && r->replied)
         sim_fail(s, "a request was both answered and refused");
     r->accepted = rc == 0;
-    worker_turn(w);
+    if (!s->options.shared || !coord_has_unsent_reads(w->coord)) {
+        worker_turn(w);
+    } else if (s->now + LONG_TURN_US < w->tick_at) { /* so that further reads join this one */
+        w->tick_at = s->now + LONG_TURN_US;
+        sim_after(s, LONG_TURN_US, tick, w, w->tick_at, w->incarnation);
+    }
     return rc == 0;
 }
 
@@ -642,6 +648,7 @@ void worker_start(struct sim *s, unsigned node, unsigned worker)
     disk_started(w);
     if (s->conf.leaf_bytes != 0)
         pages_fill_host(&host);
+    s->conf.shares_lone_reads = s->options.shared;
     w->coord = coord_init(memory_for(&w->memory, coord_size(&s->conf)), &s->conf, &host,
                           &w->scratch_a, &w->scratch_b, (uint16_t)worker, rand_next(sim_rand(s)));
     handoff_conf.in_flight = (uint32_t)sim_range(s, 1, HANDOFFS);

@@ -736,6 +736,7 @@ struct sim_options {
     bool lagging;      /* and nodes often hear of that late */
     const char *scene; /* of a scenes.c: run nothing else */
     bool cold;         /* requests wait for pages that are not in memory */
+    bool shared;       /* reads share their messages, in long iterations */
     bool early; /* writes are acknowledged when the kernel has them, and synced once a second */
 };
 

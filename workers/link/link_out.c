@@ -502,7 +502,7 @@ static bool is_answer(const struct msg *m)
 {
     return m->kind == MSG_PUT_DONE || m->kind == MSG_GET_DONE || m->kind == MSG_MERGED ||
            m->kind == MSG_READ_DONE || m->kind == MSG_QUERY_DONE || m->kind == MSG_PAGES ||
-           m->kind == MSG_PLACEMENT;
+           m->kind == MSG_PLACEMENT || m->kind == MSG_COMPARED;
 }
 
 static bool is_request(const struct msg *m)

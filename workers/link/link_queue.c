@@ -16,6 +16,7 @@ static size_t limit_of(const struct msg *m)
     switch (m->kind) {
     case MSG_GET_DONE:
     case MSG_READ_DONE:
+    case MSG_COMPARED:
     case MSG_PUT_DONE:
     case MSG_MERGED:
     case MSG_QUERY_DONE:

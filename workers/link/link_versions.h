@@ -13,6 +13,8 @@ static inline uint8_t known_since(const struct msg *m)
     if ((m->kind == MSG_PUT && m->u.PUT.op == PUT_BATCH) ||
         (m->kind == MSG_MERGE && m->u.MERGE.flags & MERGE_BATCH))
         return PROTOCOL_ROW_BATCHES;
+    if (m->kind == MSG_COMPARE)
+        return PROTOCOL_SHARED_READS;
     return m->kind == MSG_PLACEMENT ? PROTOCOL_PLACEMENT_REPLIES : 0;
 }
 

@@ -15,8 +15,8 @@
 #include "core/available/coord/coord_large.h"
 #include "core/available/coord/coord_query.h"
 #include "core/available/coord/coord_remote.h"
-#include "core/available/coord/coord_repeat.h"
 #include "core/available/coord/coord_rmw.h"
+#include "core/protocol.h"
 
 /* Where the parts of a coordinator lie in its memory. */
 struct layout {
@@ -109,6 +109,7 @@ void coord_set_view(struct coord *c, const struct ring_view *view, const struct 
     CHECK_MAGIC(c, COORD_MAGIC);
     c->view = view;
     c->index = index;
+    c->shares.is_spoken = view != NULL && ring_protocol(view) >= PROTOCOL_SHARED_READS;
     coord_large_configure(c);
     coord_remote_set_view(c);
     coord_degraded_set_view(c);
@@ -603,6 +604,12 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
     case MSG_READ_DONE:
         coord_take_read(c, &asker, &m->u.READ_DONE);
         break;
+    case MSG_COMPARE:
+        coord_share_serve(c, &asker, &m->u.COMPARE);
+        break;
+    case MSG_COMPARED:
+        coord_share_take_answer(c, &asker, &m->u.COMPARED);
+        break;
     case MSG_PUT_DONE:
         take_outcome(c, &asker, m->u.PUT_DONE.request, m);
         break;
@@ -682,6 +689,9 @@ void coord_link_down(struct coord *c, uint16_t member, uint16_t worker, uint64_t
             if (r->asker.remote && r->asker.member == member && r->asker.worker == worker)
                 coord_release(c, r);
             break;
+        case REQUEST_SHARE:
+            coord_share_link_down(c, r, member, worker);
+            break;
         case REQUEST_AFTER:
             coord_after_link_down(c, r, member, worker);
             break;
@@ -732,6 +742,9 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
     if (large_due_us(c->large) <= now_us)
         large_tick(c->large);
     next = ack_expire(c);
+    if (c->shares.this_turn > 0)
+        c->shares.is_busy = c->shares.this_turn > 1;
+    c->shares.this_turn = 0;
     while ((r = table_first(&c->table)) != NULL && r->due_us <= now_us) {
         if (r->kind == REQUEST_PUT)
             tick_put(c, r);
@@ -745,6 +758,8 @@ uint64_t coord_tick(struct coord *c, uint64_t now_us, uint64_t wall_ms)
             coord_rmw_continue(c, r);
         else if (r->kind == REQUEST_BATCH)
             coord_batch_continue(c, r);
+        else if (r->kind == REQUEST_SHARE)
+            coord_share_continue(c, r);
         else if (r->kind == REQUEST_QUERY)
             tick_query(c, r);
         else if (r->kind == REQUEST_AFTER)

@@ -48,9 +48,10 @@ struct coord_conf {
     uint32_t patience_ms; /* too few reachable: those who failed are tried again for so long */
     uint32_t hedge_min_ms; /* a read is hedged after the observed p99, but not earlier */
     uint32_t sibling_limit;
-    uint32_t leaf_bytes;             /* for tests: in place of PAGE_LEAF_BYTES, unless it is 0 */
-    uint64_t late_after_ms;          /* horizon_late_after(); 0: nothing is late */
-    uint16_t rule_count;             /* at least 1 */
+    uint32_t leaf_bytes;    /* for tests: in place of PAGE_LEAF_BYTES, unless it is 0 */
+    bool shares_lone_reads; /* for tests: also a single read of an iteration goes in a COMPARE */
+    uint64_t late_after_ms; /* horizon_late_after(); 0: nothing is late */
+    uint16_t rule_count;    /* at least 1 */
     const struct quorum_rule *rules; /* borrowed */
 };
 
@@ -83,7 +84,7 @@ void coord_close(struct coord *c);
 void coord_set_conf(struct coord *c, const struct coord_conf *conf);
 
 /* A new ring view: both are borrowed until the next call. Requests in flight go on with the replicas
- * they have, unless those refuse them or are too few (coord_repeat.h). */
+ * they have, unless those refuse them or are too few (coord_repeat.c). */
 void coord_set_view(struct coord *c, const struct ring_view *view, const struct ring_index *index);
 
 /* A client's request, as a PUT or GET message (request and epoch are ignored). `token` comes back in
@@ -98,6 +99,9 @@ int coord_get(struct coord *c, uint64_t token, const struct msg_GET *get, uint64
  * -ERR_BEHIND or -ERR_BADCTX. */
 int coord_get_after(struct coord *c, uint64_t token, const struct msg_GET *get,
                     struct slice context, uint64_t now_us, uint64_t wall_ms);
+
+/* The reads of an iteration share messages, which coord_tick() sends. Has one come since that call? */
+bool coord_has_unsent_reads(const struct coord *c);
 
 /* Writes of one key take effect in their order as long as one worker coordinates them. Who would get one now, and who has
  * got that of the last coord_put()? Numbers that are equal for the same worker. COORD_UNORDERED: the write waits for a

@@ -26,7 +26,7 @@ int coord_fence_read(struct coord *c, const struct place *p, const struct msg_RE
  * "nothing" is no answer, and there is no place to keep anything. */
 bool coord_is_outsider(const struct coord *c, const struct place *p, uint64_t epoch);
 
-/* Before a refusal: tell the coordinator of this request where this node's ring places the key (coord_repeat.h). */
+/* Before a refusal: tell the coordinator of this request where this node's ring places the key (coord_repeat.c). */
 void coord_send_placement(struct coord *c, const struct asker *asker, uint64_t request,
                           const struct place *p);
 

@@ -317,14 +317,15 @@ void coord_cold_forget(struct coord *c, struct request *r)
 void coord_close(struct coord *c)
 {
     large_close(c->large);
-    for (uint32_t slot = 0; slot < c->table.ready && c->cold.overflow_bytes + c->batch_bytes > 0;
-         slot++) {
+    for (uint32_t slot = 0; slot < c->table.ready && c->table.used > 0; slot++) {
         struct request *r = &c->table.slots[slot];
 
         if (r->kind == REQUEST_COLD)
             coord_cold_forget(c, r);
         else if (r->kind == REQUEST_BATCH)
             coord_batch_release(c, r);
+        else if (r->kind == REQUEST_SHARE)
+            coord_share_release(c, r);
         else if (r->kind == REQUEST_PUT && r->is_batch)
             coord_release(c, r);
     }

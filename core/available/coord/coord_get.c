@@ -108,6 +108,16 @@ static bool is_current(struct coord *c, const struct place *place, bool stale)
            coord_standing(c, place->partition, &horizon_ms) == STANDING_WHOLE;
 }
 
+/* Is the own object the answer as soon as one more primary has its digest? If it was on the disk, that primary's probably is too. */
+static bool can_share(struct coord *c, const struct asker *asker, const struct place *place,
+                      const struct get_setup *setup)
+{
+    return setup->r == 2 && setup->pr <= 2 && !setup->blocking && !setup->thorough &&
+           !asker->before_write && !asker->is_alone && !c->cold.running && place->self < place->n &&
+           place->other == NULL && !coord_is_borrowed(c, place) &&
+           !large_is_behind(c->large, &place->pos);
+}
+
 int coord_get_here(struct coord *c, const struct asker *asker, const struct place *place,
                    const struct msg_GET *get, uint64_t deadline_us)
 {
@@ -159,6 +169,9 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
         answer(c, asker, rc, slice_of(NULL, 0));
         return 0;
     }
+    if ((rc == 0 || rc == -ERR_NOTFOUND) && can_share(c, asker, place, &setup) &&
+        coord_share_read(c, asker, place, get, rc == 0 ? object : slice_of(NULL, 0), deadline_us))
+        return 0;
     bool wants_summary = (get->flags & GET_SUMMARY) != 0;
     uint32_t summary_blocks = wants_summary ? hold_blocks(OBJECT_SUMMARY_MAX) : 0;
 
@@ -187,9 +200,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     /* Any replica may have the only idempotency record. */
     if (c->has_degraded && get->request_id == 0)
         setup.avoided = coord_degraded_targets(c, r, setup.count, DEGRADED_LINK);
-    setup.hedge_us = 1000ull * c->conf.hedge_min_ms;
-    if (c->latency.p99_us > setup.hedge_us)
-        setup.hedge_us = c->latency.p99_us;
+    setup.hedge_us = asker->is_late ? 0 : coord_hedge_us(c);
     start(c, r, &setup, place, rc, refused_time);
     return 0;
 }
@@ -202,6 +213,8 @@ int coord_get_repeat(struct coord *c, struct request *r, const struct place *pla
                           .r = r->asked.replicas,
                           .pr = r->asked.primaries,
                           .request_id = r->request_id};
+
+    r->asker.is_alone = true;
     int rc = coord_get_here(c, &r->asker, place, &get, r->deadline_us);
 
     if (rc == 0)

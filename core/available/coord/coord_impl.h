@@ -3,6 +3,7 @@
  *   coord.c          entry points, routing of requests, messages, time
  *   coord_put.c      writes coordinated here; coord_put_actions.c carries out the actions of put.h
  *   coord_get.c      reads coordinated here: actions of get.h carried out
+ *   coord_share.c    plain reads that share a message to a replica
  *   coord_forward.c  requests sent on to another coordinator
  *   coord_rmw.c      writes that depend on the old value, and the read before them
  *   coord_batch.c    writes of many keys with one quorum
@@ -97,6 +98,8 @@ struct asker {
     bool before_write : 1; /* a read for the REQUEST_RMW whose id is `id` */
     bool for_update : 1;   /* that write is a PUT_UPDATE */
     bool for_after : 1;    /* a read for the REQUEST_AFTER whose id is `id` */
+    bool is_alone : 1;     /* a read that has shared a message in vain (coord_share.c) */
+    bool is_late : 1;      /* it has waited for the hedge delay there */
     bool relay;            /* another data centre has shipped an object, and wants MERGED */
     bool muted;            /* `member` is no longer its index: it gets no answer */
 };
@@ -170,6 +173,7 @@ enum request_kind {
     REQUEST_AFTER, /* a read that must cover a context */
     REQUEST_QUERY, /* a read of a large collection */
     REQUEST_BATCH, /* the work of coord_batch.h before its quorum, or at a replica */
+    REQUEST_SHARE, /* reads that share a message to member[0] */
     REQUEST_COLD   /* waits, and then runs again */
 };
 
@@ -206,6 +210,15 @@ struct query {
     uint8_t damaged; /* answers that have said so */
 };
 
+struct share {
+    enum share_stage { SHARE_OPEN, SHARE_SENT, SHARE_ENDING } stage;
+    bool is_late;
+    uint32_t count;         /* of the reads that have not ended */
+    struct buf asked, kept; /* of each: its part of the message; its requester and its object */
+};
+
+#define COORD_SHARES 16 /* open at a time */
+
 enum cold_kind {
     /* Requests: */
     COLD_GET,
@@ -224,7 +237,7 @@ enum cold_kind {
     COLD_PUT_SEND
 };
 
-/* The list in force of another node's ring (coord_repeat.h). */
+/* The list in force of another node's ring (coord_repeat.c). */
 struct borrowed_walk {
     uint64_t epoch; /* 0: there is none */
     struct node_id proposer;
@@ -331,6 +344,7 @@ struct request {
         struct rmw rmw;
         struct after after;
         struct query query;
+        struct share share;
         struct cold cold;
     } u;
 };
@@ -409,6 +423,13 @@ struct coord {
         size_t overflow_bytes;
         struct cold_list lists[COLD_LISTS], parked[COLD_LISTS];
     } cold;
+    struct {
+        struct request *open[COORD_SHARES];
+        uint32_t open_count, reads;
+        uint32_t this_turn; /* reads that could have shared since the last coord_tick() */
+        bool is_spoken;     /* PROTOCOL_SHARED_READS */
+        bool is_busy;       /* the last iteration with such reads had several */
+    } shares;
     size_t batch_bytes; /* that batches take on the heap */
     struct large *large;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
@@ -448,7 +469,7 @@ struct place {
     bool mine;                      /* on this node the partition belongs to this worker */
 };
 
-/* Are the lists another node's, and not those of this worker's view (coord_repeat.h)? */
+/* Are the lists another node's, and not those of this worker's view (coord_repeat.c)? */
 static inline bool coord_is_borrowed(const struct coord *c, const struct place *place)
 {
     return place->proposer != &c->view->proposer;
@@ -622,6 +643,25 @@ int coord_get_object(struct coord *c, struct request *r, uint8_t target, struct 
 /* Run a COLD_GET_ACTION, or fail it with a status. Returns 0 when it has ended, or -ERR_COLD. */
 int coord_get_resume(struct coord *c, struct request *r, const struct get_action *a, int status);
 
+static inline uint64_t coord_hedge_us(const struct coord *c)
+{
+    uint64_t least_us = 1000ull * c->conf.hedge_min_ms;
+
+    return c->latency.p99_us > least_us ? c->latency.p99_us : least_us;
+}
+
+/* coord_share.c. Take over a read that needs two primaries, of which this is one. `object` is empty, or open in c->mine.
+ * false: the read must go alone. */
+bool coord_share_read(struct coord *c, const struct asker *asker, const struct place *place,
+                      const struct msg_GET *get, struct slice object, uint64_t deadline_us);
+/* A REQUEST_SHARE is due. */
+void coord_share_continue(struct coord *c, struct request *r);
+void coord_share_link_down(struct coord *c, struct request *r, uint16_t member, uint16_t worker);
+void coord_share_release(struct coord *c, struct request *r);
+void coord_share_serve(struct coord *c, const struct asker *asker, const struct msg_COMPARE *m);
+void coord_share_take_answer(struct coord *c, const struct asker *from,
+                             const struct msg_COMPARED *m);
+
 /* coord_forward.c. An error likewise. failed: why this worker cannot coordinate it, or 0 if that was
  * not tried; it is the answer if nobody else is there. */
 int coord_forward_put(struct coord *c, const struct asker *asker, const struct place *place,
@@ -636,6 +676,11 @@ void coord_forward_done(struct coord *c, struct request *r, const struct msg *m)
 /* The one it was sent to will not answer (or has not for too long). */
 void coord_forward_lost(struct coord *c, struct request *r, bool timeout);
 uint64_t coord_forward_due(const struct request *r);
+
+/* coord_repeat.c. Repeat the request that a PLACEMENT names, if it has no reply yet and the lists are newer. Invalid lists are ignored. */
+void coord_repeat_take_placement(struct coord *c, const struct msg_PLACEMENT *m);
+/* The same with this worker's view, for a REQUEST_PUT, REQUEST_GET or REQUEST_QUERY. true: `r` has been replaced, and may have ended. */
+bool coord_repeat_with_view(struct coord *c, struct request *r);
 
 /* coord_park.c. Writes of one key are carried out in the order in which they came: one that comes while another
  * is parked has to be parked, too. */
@@ -686,6 +731,9 @@ int coord_confirm_merge(struct coord *c, const struct asker *asker, const struct
                         const struct msg_MERGE *m, bool is_news);
 void coord_answer_merge(struct coord *c, const struct asker *asker, uint32_t repair, int status);
 void coord_serve_merge(struct coord *c, const struct asker *asker, const struct msg_MERGE *m);
+/* What this replica answers to a READ of the key at `pos`. An error means that it does not count. */
+int coord_read_own(struct coord *c, const struct asker *asker, const struct position *pos,
+                   const struct msg_READ *m, struct msg_READ_DONE *out);
 void coord_serve_read(struct coord *c, const struct asker *asker, const struct msg_READ *m);
 
 #endif

@@ -1,5 +1,16 @@
-/* Repeating a request with a newer ring. See coord_repeat.h. Runs in workers and in the simulator. */
-#include "core/available/coord/coord_repeat.h"
+/* Repeating a request with a newer ring.
+ *
+ * A replica refuses a coordinator whose preference lists are outdated (coord_change.h). It first sends its own lists of the partition in
+ * a PLACEMENT message, so the coordinator need not wait for gossip. If they are newer than those of the request, the coordinator
+ * starts a new quorum with them. It then behaves as if its own view had them, which ring_change.h proves to be safe.
+ *
+ *   - No answer to the first attempt counts in the second.
+ *   - A write is not applied again. Only its object is replicated again.
+ *   - Each attempt has a newer ring or phase than the one before, and all have the same deadline.
+ *
+ * The coordinator cannot use lists that name a node which it does not know, and an older peer sends none. The request then retries until
+ * its deadline, and follows the coordinator's own view as soon as that is newer. */
+#include "core/available/coord/coord_impl.h"
 
 #include "base/check.h"
 #include "core/available/coord/coord_event.h"

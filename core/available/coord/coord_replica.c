@@ -372,20 +372,21 @@ void coord_serve_merge(struct coord *c, const struct asker *asker, const struct 
 static int refuse_read(struct coord *c, const struct asker *asker, const struct place *place,
                        const struct msg_READ *m)
 {
-    coord_send_placement(c, asker, m->request, place);
+    if (m->request != 0)
+        coord_send_placement(c, asker, m->request, place);
     return -ERR_STALE;
 }
 
-static int read_own(struct coord *c, const struct asker *asker, const struct msg_READ *m,
-                    struct msg_READ_DONE *out)
+int coord_read_own(struct coord *c, const struct asker *asker, const struct position *pos,
+                   const struct msg_READ *m, struct msg_READ_DONE *out)
 {
-    struct place place;
+    struct place place = {.pos = *pos};
     struct slice object;
     enum standing standing;
     uint64_t horizon_ms;
     int rc;
 
-    if (!coord_place(c, m->key, &place))
+    if (!coord_locate(c, m->key, &place))
         return -ERR_UNAVAILABLE;
     if (!place.mine) {
         coord_count(c, COORD_WRONG_WORKER, 1);
@@ -448,7 +449,8 @@ static int answer_durable(struct coord *c, const struct asker *asker, const stru
 void coord_serve_read(struct coord *c, const struct asker *asker, const struct msg_READ *m)
 {
     struct msg answer = {.kind = MSG_READ_DONE, .u.READ_DONE = {.request = m->request}};
-    int rc = read_own(c, asker, m, &answer.u.READ_DONE);
+    const struct position pos = position_of(m->key);
+    int rc = coord_read_own(c, asker, &pos, m, &answer.u.READ_DONE);
 
     if (rc == -ERR_COLD &&
         (rc = coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_READ, .read = *m},

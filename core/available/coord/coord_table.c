@@ -245,6 +245,9 @@ static void count_request(const struct coord *c, const struct request *r, struct
     case REQUEST_QUERY:
         waits->on[WAIT_ON_REPLICAS]++;
         break;
+    case REQUEST_SHARE:
+        waits->on[WAIT_ON_REPLICAS] += r->u.share.count;
+        break;
     case REQUEST_RMW: /* its read has ended */
     case REQUEST_COLD:
         waits->on[cause_of(r)]++;

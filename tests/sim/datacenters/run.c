@@ -76,8 +76,11 @@ struct sim *dcs_create(const struct sim_options *options, const struct layout *l
     ASSERT(s != NULL);
     s->dcs = calloc(1, sizeof *s->dcs);
     ASSERT(s->dcs != NULL);
-    s->options = (struct sim_options){
-        .seed = options->seed, .ops = options->ops, .log = options->log, .cold = options->cold};
+    s->options = (struct sim_options){.seed = options->seed,
+                                      .ops = options->ops,
+                                      .log = options->log,
+                                      .cold = options->cold,
+                                      .shared = options->shared};
     streams_seed(&s->streams, options->seed * 0x9e3779b97f4a7c15ull + stream);
     s->current_write = UINT64_MAX;
     s->chaos = true;

@@ -803,8 +803,10 @@ uint64_t sim_run_mergeable_scene(const struct sim_options *options)
 
     s = calloc(1, sizeof *s);
     ASSERT(s != NULL && scene != NULL);
-    s->options =
-        (struct sim_options){.seed = options->seed, .log = options->log, .cold = options->cold};
+    s->options = (struct sim_options){.seed = options->seed,
+                                      .log = options->log,
+                                      .cold = options->cold,
+                                      .shared = options->shared};
     streams_seed(&s->streams, options->seed);
     sim_trace(s, scene->name, 0, 0, 0);
     set_up(s, scene);

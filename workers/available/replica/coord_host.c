@@ -82,6 +82,11 @@ static int host_load(void *arg, uint32_t partition, const struct position *pos, 
     return end_load(rc);
 }
 
+static void host_prefetch(void *arg, const struct position *positions, uint32_t count)
+{
+    store_prefetch_at(((struct worker *)arg)->store, positions, count);
+}
+
 static int host_load_summary(void *arg, uint32_t partition, const struct position *pos,
                              struct slice key, struct slice *object)
 {
@@ -387,6 +392,7 @@ void coord_host_fill(struct worker *w, struct coord_host *out)
         .reachable = host_reachable,
         .load = host_load,
         .load_summary = host_load_summary,
+        .prefetch = host_prefetch,
         .fetch = host_fetch,
         .store = host_store,
         .append = host_append,
