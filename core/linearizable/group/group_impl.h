@@ -139,6 +139,8 @@ struct group_upcalls {
     void (*learn_shards)(struct group_set *s, uint32_t database, struct ring_shards shards);
 };
 
+#define GROUP_LATE_SYNCS 32
+
 struct group_set {
     struct group_set_options options;
     struct group_set_host host;
@@ -172,9 +174,11 @@ struct group_set {
     } budget;
 
     /* Large requests. */
-    uint64_t busy_until_ms;       /* pings come with a BUSY message until then */
-    uint64_t announced_ms;        /* of the last group_progress_announce() */
-    uint64_t upload_bytes[2];     /* admitted, and not executed yet; [1] of control sessions */
+    uint64_t busy_until_ms;   /* pings come with a BUSY message until then */
+    uint64_t announced_ms;    /* of the last group_progress_announce() */
+    uint64_t upload_bytes[2]; /* admitted, and not executed yet; [1] of control sessions */
+    struct group_id late_syncs[GROUP_LATE_SYNCS]; /* leaders whose entries join the next sync */
+    uint32_t late_sync_count;
     struct group_replica *grower; /* the one leader whose request may take much memory, or NULL */
 
     /* The shard map, by database. */

@@ -91,6 +91,17 @@ static bool depends_only_on_rows(const struct shard_call *c)
     return op == SHARD_PING || op == SHARD_FETCH || op == SHARD_RELEASE;
 }
 
+/* A plain write may be granted uncommitted rows. No reply leaves before its PREPARE, COMMIT or RELEASE in this shard, which check the
+ * ticket, and wait for all earlier entries. */
+static bool is_tentative(const struct shard_call *c)
+{
+    const uint64_t others = SHARD_ALL | SHARD_SCRIPTS | SHARD_WATCHES | SHARD_TRACKS | SHARD_EARLY;
+
+    return c->step.op == SHARD_LOCK && c->txn->state.shard_bits == c->step.bits &&
+           ((c->step.flags & SHARD_EXCLUSIVE && !(c->step.flags & others)) ||
+            (GROUP_BUG(SHARD_READ_IS_TENTATIVE) && (c->step.flags & others) == SHARD_EARLY));
+}
+
 void shard_participant_execute(void *batch, struct data_txn *txn, struct slice body,
                                struct resp_out *reply)
 {
@@ -111,7 +122,9 @@ void shard_participant_execute(void *batch, struct data_txn *txn, struct slice b
     }
     b->step = (uint8_t)c.step.op;
     b->cold.assumes_absent = false;
-    if (!depends_only_on_rows(&c))
+    b->is_tentative = is_tentative(&c);
+    b->is_unhurried = c.step.op == SHARD_FORGET || c.step.flags & SHARD_UNHURRIED;
+    if (!depends_only_on_rows(&c) && !b->is_tentative)
         data_txn_depend(txn, DATA_DEPENDS_ON_LOG);
     dispatch(&c);
 }

@@ -80,7 +80,8 @@ enum shard_step_flags {
     SHARD_NO_VALUES = 1024,
     SHARD_ORDERED = 2048, /* INGEST: as in the goal */
     /* PING, LOCK, FETCH, RELEASE: the answer may pass uncommitted writes (group_early.h), so a grant's revision may be lost. */
-    SHARD_EARLY = 4096
+    SHARD_EARLY = 4096,
+    SHARD_UNHURRIED = 8192 /* APPLY: no client waits for the answer */
 };
 
 struct shard_id {

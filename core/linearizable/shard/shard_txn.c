@@ -2,6 +2,7 @@
 #include "core/linearizable/shard/shard_txn.h"
 
 #include "core/linearizable/shard/shard_stage.h"
+#include "core/protocol.h"
 
 #include <stdlib.h>
 
@@ -531,6 +532,10 @@ static bool awaits_invalidations(const struct shard_txn *t)
 
 static void apply(struct shard_txn *t)
 {
+    const bool replies_now = t->run == NULL && !awaits_invalidations(t);
+
+    if (replies_now && ring_protocol(t->all->set->view) >= PROTOCOL_LATE_SYNCS)
+        t->lock_flags |= SHARD_UNHURRIED;
     enter(t, SHARD_APPLYING);
     SHARD_FOR_PARTICIPANTS (participant, t)
         if (participant->op == SHARD_PREPARE)
@@ -540,7 +545,7 @@ static void apply(struct shard_txn *t)
     shard_step_send_due(t);
     /* The reply need not wait for APPLY: the prepared shards keep their locks, so nobody can read the old
      * values. */
-    if (t->busy_participants == 0 || (t->run == NULL && !awaits_invalidations(t)))
+    if (t->busy_participants == 0 || replies_now)
         answer_with_reply(t);
     if (t->busy_participants == 0)
         destroy(t);

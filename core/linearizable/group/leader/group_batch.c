@@ -10,6 +10,8 @@
 #define BATCH_ROWS 8192
 /* Likewise for bytes read and steps of pattern matching. */
 #define BATCH_READ_BYTES ((uint64_t)1 << 20)
+/* An entry that nobody waits for is synced after this long at the latest. */
+#define LATE_SYNC_MS 20
 /* A request calls pause_request() after about 30 row accesses. */
 #define PAUSE_WORK (8u << 10)
 /* Only one request of a worker at a time takes more than this share of request_memory. */
@@ -653,6 +655,19 @@ static void note_shards(struct group_batch *b)
     l->shards_index = status.last_index;
 }
 
+/* An entry that nobody waits for joins the worker's next sync. Blocked and tracking clients do wait. */
+static void plan_sync(struct machine *m)
+{
+    const struct group_batch *b = &m->batch;
+    struct group_lead *l = b->lead;
+
+    l->must_sync |= !b->has_unhurried && m->proposal.ticket.index >= b->first_index;
+    for (const struct group_held *held = b->first_held; held != NULL; held = held->next)
+        l->must_sync |= held->waiter != 0 || (!held->early && buf_len(&held->report) > 0);
+    if (b->has_unhurried && l->sync_due_ms == 0)
+        l->sync_due_ms = b->set->now_ms + LATE_SYNC_MS;
+}
+
 /* The leader sends the replies when Raft has settled their ticket. */
 static void hand_over(struct machine *m)
 {
@@ -661,6 +676,7 @@ static void hand_over(struct machine *m)
 
     ASSERT(m->phase == BATCH_LOGGING && b->error == 0);
     ASSERT(m->proposal.logged_to == group_rows_savepoint(b->rows));
+    plan_sync(m);
     group_watch_settle(b);
     notify_ended(b);
     note_shards(b);
@@ -718,6 +734,7 @@ static void hold_messages(struct group_batch *b)
     if (held == NULL)
         return;
     held->replies = b->lead->messages;
+    b->lead->must_sync = true;
     b->lead->messages = (struct buf){0};
 }
 

@@ -37,8 +37,9 @@ struct group_batch {
     /* The session that is being executed. */
     struct group_held *answers;
     struct group_dedup dedup;
-    bool has_dedup; /* it is loaded for the first request that needs it */
-    bool must_log;  /* lead->run has more than the replies of scripts */
+    bool has_dedup;     /* it is loaded for the first request that needs it */
+    bool has_unhurried; /* a step has had `is_unhurried` */
+    bool must_log;      /* lead->run has more than the replies of scripts */
 
     /* Its current request. */
     uint64_t number;
@@ -68,6 +69,8 @@ struct group_batch {
     /* The gate's notes on the transaction. This folder only clears them. */
     uint8_t step; /* enum shard_op, if the request is a step of a transaction across shards, */
     struct shard_owner *owner; /* and that transaction, unless this shard does not know it */
+    bool is_tentative;         /* its answer may show uncommitted rows */
+    bool is_unhurried;         /* its entry may wait for a later sync */
 };
 
 /* The batch keeps its first error. */

@@ -98,7 +98,7 @@ uint64_t group_depend_index(const struct group_batch *b)
 {
     const struct group_lead *l = b->lead;
     const struct group_dependencies *d = &l->dependencies;
-    uint64_t index = group_max(b->rows->seen_index, d->state_index);
+    uint64_t index = group_max(b->is_tentative ? 0 : b->rows->seen_index, d->state_index);
 
     if (l->data.dependency == DATA_DEPENDS_ON_LOG ||
         (buf_len(&l->effects) > 0 && !GROUP_BUG(READ_IGNORES_EFFECTS)) ||

@@ -130,6 +130,7 @@ void group_execute_reply(struct group_batch *b, int rc)
     bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
 
     if (rc != 0) {
+        l->must_sync = true;
         group_txn_undo(b, true);
         group_txn_add_item(b, &b->answers->replies, (struct group_item){.tag = (uint8_t)-rc});
         return;
@@ -137,6 +138,9 @@ void group_execute_reply(struct group_batch *b, int rc)
     struct group_held *held = choose_message(b);
     struct buf *replies = &held->replies;
 
+    b->has_unhurried |= b->is_unhurried;
+    l->must_sync |= !b->is_unhurried &&
+                    (!held->early || held->early_ticket.index > raft_committed(b->replica->raft));
     expect_replies(b, held);
     bool logged = logs_reply(b) && b->number > b->dedup.done;
     bool in_pieces = !held->early && group_piece_start(b, logged && whole);

@@ -129,9 +129,12 @@ struct group_lead {
     uint64_t sweep_due_ms, sweep_index; /* the next sweep also waits for this entry to be applied */
     struct group_debt debt;
     uint64_t throttled_until_ms; /* requests wait for disk space until then; 0: there is no need */
-    uint64_t copy_due_ms;        /* after a row batch, requests wait for all members' throttles */
-    uint64_t disk_batch_bytes;   /* group_disk_news.batch_bytes */
-    uint64_t snapshot_bytes;     /* known while a member is short of space, and otherwise 0 */
+    uint64_t
+        sync_due_ms; /* unless it is 0 or `must_sync` is set, the next sync may wait until then */
+    bool must_sync;
+    uint64_t copy_due_ms;      /* after a row batch, requests wait for all members' throttles */
+    uint64_t disk_batch_bytes; /* group_disk_news.batch_bytes */
+    uint64_t snapshot_bytes;   /* known while a member is short of space, and otherwise 0 */
     uint64_t config_index;
     uint64_t
         latest_time_ms; /* the database's time is no later than this; GROUP_NEVER if that is unknown */

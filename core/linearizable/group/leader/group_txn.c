@@ -221,6 +221,7 @@ void group_txn_begin(struct group_batch *b)
     b->expired_before = b->lead->data.expired;
     b->in_request = false;
     b->step = 0;
+    b->is_tentative = b->is_unhurried = false;
     b->owner = NULL;
     b->lead->data.added = false;
     b->lead->data.dependency = DATA_DEPENDS_ON_ROWS;

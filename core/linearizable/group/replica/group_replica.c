@@ -458,6 +458,39 @@ bool group_replica_apply(struct group_replica *r, struct group_turn *turn)
     return true;
 }
 
+static void end_postponement(struct group_lead *l)
+{
+    l->sync_due_ms = 0;
+    l->must_sync = false;
+}
+
+static void sync_log(struct group_replica *r)
+{
+    if (r->life != LIFE_RUNNING || !raft_sync_needed(r->raft))
+        return;
+    r->disk->sync(r->disk->log.context, raft_sync_begin(r->raft));
+    if (r->lead != NULL)
+        end_postponement(r->lead);
+}
+
+static bool postpone_sync(struct group_replica *r)
+{
+    struct group_set *s = r->set;
+    uint32_t at = 0;
+
+    if (r->lead == NULL || r->lead->must_sync || s->now_ms >= r->lead->sync_due_ms)
+        return false;
+    while (at < s->late_sync_count && s->late_syncs[at].number != r->group.number)
+        at++;
+    if (at == GROUP_LATE_SYNCS)
+        return false;
+    s->late_syncs[at] = r->group;
+    s->late_sync_count += at == s->late_sync_count;
+    group_replica_set_due(r,
+                          group_min(r->lead->sync_due_ms, group_schedule_get(&s->turns, r->group)));
+    return true;
+}
+
 bool group_replica_execute(struct group_replica *r, struct group_turn *turn)
 {
     ASSERT(r->life == LIFE_RUNNING && r->founding == r->set->founding);
@@ -475,8 +508,13 @@ bool group_replica_execute(struct group_replica *r, struct group_turn *turn)
         end_replica(r);
         return false;
     }
-    if (raft_sync_needed(r->raft))
-        r->disk->sync(r->disk->log.context, raft_sync_begin(r->raft));
+    if (raft_sync_needed(r->raft) && !postpone_sync(r)) {
+        sync_log(r);
+        while (r->set->late_sync_count > 0)
+            sync_log(&r->set->replicas[r->set->late_syncs[--r->set->late_sync_count].number]);
+    }
+    if (r->lead != NULL && !raft_sync_needed(r->raft))
+        end_postponement(r->lead);
     group_lead_follow_role(r);
     if (r->lead != NULL)
         lead_turn(r, turn);
