@@ -142,6 +142,8 @@ void worker_fill_engine_conf(struct worker *w)
         uint8_t *most = &w->engine.conf.read_quorum_of_n[n];
 
         *most = (uint8_t)max_u64(*most, min_u64(r, n));
+        w->engine.conf.restricts_mergeable |=
+            !(i < c->prefix_count ? c->prefix[i].mergeable_types : c->cluster.mergeable_types);
     }
     /* conf_check() has accepted the names and the letters. */
     sentinel_names_parse(c->cluster.name, c->cluster.sentinel_names, c->cluster.databases,

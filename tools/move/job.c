@@ -412,8 +412,8 @@ static struct sorted_import *begin_sorting(struct job *job, uint32_t from)
 
     for (size_t i = 0; i < buf_len(&job->databases) / sizeof *all; i++)
         options.keys = all[i].number == from ? max_u64(options.keys, all[i].keys) : options.keys;
-    return c->target.gate != NULL && job->node == &c->target && !c->target.available &&
-                   !job->checks_presence && server_has_keys(&c->target) == ANSWER_NO
+    return c->target.gate != NULL && job->node == &c->target && !job->checks_presence &&
+                   server_has_keys(&c->target) == ANSWER_NO
                ? sorted_import_begin(c, &options)
                : NULL;
 }
@@ -439,7 +439,8 @@ static void copy_database(struct job *job, uint32_t from, uint32_t to)
     copy_keys(job, from);
     if (sorted != NULL && !sorted_import_end(sorted) &&
         (job->path != NULL || succeeded(job, &c->source, reopen(&c->source, from)))) {
-        c->check_existing = !c->replace; /* another import may have written meanwhile */
+        /* Another import may have written meanwhile. But an available database has keys of this one. */
+        c->check_existing = !c->replace && !c->target.available;
         job->file.failed = false;
         copy_keys(job, from);
     }

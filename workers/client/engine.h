@@ -61,6 +61,7 @@ struct engine_conf {
     uint8_t
         synced_copies; /* of a write's acknowledgements, at most so many are sure to be synced */
     bool advertise_replicas;      /* CLUSTER tells replicas, and they serve reads */
+    bool restricts_mergeable;     /* mergeable_types is off for some keys */
     bool allow_flush;             /* may clients delete everything? */
     const char *login_secrets[2]; /* the cluster's secrets if secret_login is set, else NULL */
     uint32_t script_timeout_ms;

@@ -161,7 +161,7 @@ static enum call_result reply_info(struct call *call)
     struct ring_groups groups = engine_groups(e);
     struct resp_out *out = call_out(call);
 
-    resp_array(out, 12);
+    resp_array(out, 13);
     resp_integer(out, BACKUP_INTERFACE);
     resp_text(out, e->view->cluster);
     resp_integer(out, e->index->partitions);
@@ -178,6 +178,7 @@ static enum call_result reply_info(struct call *call)
     resp_integer(out, ring_protocol(e->view));
     resp_integer(out, (int64_t)groups.founding);
     resp_text(out, e->view->members[e->view->self].name);
+    resp_integer(out, !e->conf.restricts_mergeable);
     return CALL_DONE;
 }
 

@@ -135,12 +135,19 @@ bool job_open(struct job *job, struct pipeline *p)
     return job_enter_gate(job, p);
 }
 
+/* The gate is open. An import has its own words for that. */
+static bool fail_cancelled(struct job *job)
+{
+    return strcmp(job->gate.command, "CW.RESTORE") == 0 &&
+           job_fail(job, "database 0: " JOB_CANCELLED);
+}
+
 bool job_enter_gate(struct job *job, struct pipeline *p)
 {
     int rc = job->gate.token != 0 ? gate_call(p, &job->gate, "ENTER", NULL) : 0;
 
-    return rc == 0 ||
-           job_fail(job, "database 0: %s", rc == -ERR_NOTFOUND ? JOB_CANCELLED : p->client.why);
+    return rc == 0 || (rc == -ERR_NOTFOUND ? fail_cancelled(job)
+                                           : job_fail(job, "database 0: %s", p->client.why));
 }
 
 void job_note_error(struct job *job, const struct reply *reply)
@@ -154,12 +161,13 @@ bool job_lost_connection(struct job *job, const struct pipeline *p)
     struct pipeline fresh;
     bool is_cancelled = false;
 
+    job->has_lost_connection = true;
     if (job->gate.token != 0) {
         is_cancelled = pipeline_open(&fresh, job->conf) == 0 &&
                        gate_call(&fresh, &job->gate, "ENTER", NULL) == -ERR_NOTFOUND;
         pipeline_close(&fresh);
     }
-    return is_cancelled ? job_fail(job, "database 0: " JOB_CANCELLED)
+    return is_cancelled ? fail_cancelled(job)
                         : job_fail(job, "lost the connection to %s: %s", p->address, p->client.why);
 }
 

@@ -68,6 +68,7 @@ struct job {
     struct pipeline node;
     uint64_t connected_us; /* when job_connect() has opened it */
     uint32_t reconnects;
+    bool has_lost_connection;
     bool lacks_direct_route; /* job_open_leader() has failed to connect */
     int status;              /* the exit status after a failure */
 

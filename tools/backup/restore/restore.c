@@ -382,7 +382,7 @@ static bool load_database(struct plan *plan, uint32_t database)
         return false;
     source->shift.by_ms = now_ms - min_u64(now_ms, expired->point_ms);
     bool loaded = database < first_linearizable()
-                      ? restore_objects_load(&job, plan->run, &source->shift) && reconnect()
+                      ? restore_objects_load(&job, plan->run, &source->shift, NULL) && reconnect()
                       : restore_rows_load(&job, plan->run, source);
 
     if (!loaded || !job_read_time(&job, &now_ms))

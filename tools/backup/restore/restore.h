@@ -15,6 +15,26 @@
 #define RESTORE_RUN_ORDINARY  2 /* unless it replaces, and has found the cluster without keys */
 #define RESTORE_RUN_REPLACES  1
 
+/* A block of database 0 holds neighbouring keys, which one worker coordinates. So several parts of the ring are sent at once. */
+#define RESTORE_LANES 4
+
+/* The keys of a sorted import, in place of files. Its readers return -ERR_NOTFOUND at the end. */
+struct restore_feed {
+    uint64_t seed;
+    uint64_t keys;        /* of an available database */
+    int64_t import_token; /* for COMMIT */
+
+    /* The next row in order, or with `rewinds` the first, and the slot of its key. */
+    int (*next)(void *arg, bool rewinds, struct archive_row *row, uint32_t *slot);
+
+    /* For an available database: the next record of a lane, in the order of the ring. */
+    int (*next_record)(void *arg, uint32_t lane, struct slice *record);
+
+    /* It runs regularly, and with `commits` before each COMMIT. False ends the work without a message. */
+    bool (*proceed)(void *arg, bool commits);
+    void *arg;
+};
+
 /* restore_abort.c: end the unfinished restores of the databases in this bit mask. */
 bool restore_abort(struct job *job, uint32_t databases);
 
@@ -38,22 +58,11 @@ bool restore_objects_exist(struct job *job, bool *exist);
 /* Delete all keys but the marker. */
 bool restore_objects_delete(struct job *job);
 
-bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift);
+/* Load the files, or else the feed, which has no run and no marker. */
+bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift,
+                          const struct restore_feed *feed);
 
 /* restore_rows.c: a linearizable database. */
-
-/* The rows of a sorted import, in place of files. */
-struct restore_feed {
-    uint64_t seed;
-    int64_t import_token; /* for COMMIT */
-
-    /* The next row in order, or with `rewinds` the first, and the slot of its key. -ERR_NOTFOUND at the end. */
-    int (*next)(void *arg, bool rewinds, struct archive_row *row, uint32_t *slot);
-
-    /* It runs regularly, and with `commits` before each COMMIT. False ends the work without a message. */
-    bool (*proceed)(void *arg, bool commits);
-    void *arg;
-};
 
 /* What a backup holds of a linearizable database. */
 struct restore_source {

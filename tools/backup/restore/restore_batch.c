@@ -6,22 +6,29 @@
 #include "core/available/object/object_summary.h"
 #include "core/protocol.h"
 #include "store/row/summary_prefix.h"
+#include "tools/backup/format/member_record.h"
 
 /* The rest is for the contexts that a coordinator adds to the keys that it has already. */
 #define FILLED_BYTES (OBJECT_BATCH_BYTES - OBJECT_BATCH_ROWS * 192)
 
+bool restore_batch_suits(const struct archive_object *object)
+{
+    return object->type == ARCHIVE_TYPE_SIBLINGS && object->key.len <= OBJECT_BATCH_KEY_MAX &&
+           (object->body.data[0] != OBJECT_BACKUP_COLLECTION ||
+            object->body.len < MEMBER_RECORD_BYTES);
+}
+
 void restore_batch_begin(struct restore_batch *b, const struct job *job, bool deletes)
 {
     uint64_t now_ms = job->started_ms + (clock_mono_us() - job->connected_us) / 1000;
-    uint64_t keys = deletes ? 0 : archive_totals(&job->archive, 0).keys;
 
-    /* A key's siblings take the timestamps up to this one. */
-    b->time = deletes ? 0 : now_ms << 16 | LIMIT_SIBLINGS_MERGED;
+    /* A key's siblings take the timestamps up to this one. The next batch may have another value of the key, which needs other dots. */
+    b->time = deletes ? 0 : max_u64(now_ms << 16, b->sent_time) + LIMIT_SIBLINGS_MERGED;
     b->q_bits = (uint8_t)__builtin_ctz(job->partitions);
     b->history.trainer = job->protocol >= PROTOCOL_DICTIONARIES ? &b->trainer : NULL;
     buf_clear(&b->bytes);
     object_batch_begin(&b->writer, &b->bytes,
-                       (struct object_batch_head){b->time, keys >> b->q_bits});
+                       (struct object_batch_head){b->time, b->keys >> b->q_bits});
 }
 
 /* The value that a vnode would store. It borrows from the batch and from `r`. */
@@ -70,6 +77,7 @@ bool restore_batch_send(struct restore_batch *b, struct pipeline *node, struct r
     struct row_batch rest = *rows;
 
     ASSERT(object_batch_next(&rest, &first));
+    b->sent_time = b->time;
     pipeline_begin(node, 4);
     pipeline_text(node, "CW.RESTORE");
     pipeline_text(node, "BATCH");

@@ -7,15 +7,19 @@
 #include "store/runs/packed_plan.h"
 #include "tools/backup/cluster/job.h"
 
-/* All zero at first. */
+/* All zero at first, except for `keys`. */
 struct restore_batch {
-    uint64_t time;
+    uint64_t keys; /* of the whole restore; 0: unknown */
+    uint64_t time, sent_time;
     uint8_t q_bits;
     struct buf bytes, object, compressed;
     struct object_batch_writer writer;
     struct packed_history history;
     struct packed_trainer trainer;
 };
+
+/* May a batch hold this record? A long collection may become a large one. */
+bool restore_batch_suits(const struct archive_object *object);
 
 void restore_batch_begin(struct restore_batch *b, const struct job *job, bool deletes);
 

@@ -20,10 +20,6 @@
 
 #define SUBJECT "database 0"
 
-/* A block holds neighbouring keys, which one worker coordinates. So several files are sent at once. The files of one
- * part use one lane, which keeps their order. */
-#define LANES 4
-
 /* Blocks are read together, up to the first size if they go in batches, and otherwise up to the second. */
 #define BATCH_BYTES  ((size_t)2 << 20)
 #define SINGLE_BYTES ((size_t)64 << 10)
@@ -253,6 +249,7 @@ bool restore_objects_delete(struct job *job)
 
 /* Loading. */
 
+/* The files of one part use one lane, which keeps their order. */
 struct lane {
     struct pipeline node;
     struct archive_stream stream;
@@ -272,10 +269,11 @@ struct lane {
 
 struct loader {
     struct job *job;
-    struct lane lanes[LANES];
+    struct lane lanes[RESTORE_LANES];
     struct restore_batch batch;
     struct restore_members members;
     struct ttl_shift *shift;
+    const struct restore_feed *feed;
     int64_t run;
     uint64_t checked_us; /* the marker */
     unsigned misses;
@@ -352,15 +350,6 @@ static bool send_records(struct loader *l, struct lane *lane)
     return true;
 }
 
-/* A long collection may become a large one. */
-static bool suits_batch(const struct job *job, const struct archive_object *object)
-{
-    return object->type == ARCHIVE_TYPE_SIBLINGS && object->key.len <= OBJECT_BATCH_KEY_MAX &&
-           !is_expired(job, object->body) &&
-           (object->body.data[0] != OBJECT_BACKUP_COLLECTION ||
-            object->body.len < MEMBER_RECORD_BYTES);
-}
-
 /* In a file of changes, a key may have several records, whose order a batch would not keep. */
 static bool uses_batches(const struct job *job, const struct lane *lane)
 {
@@ -384,7 +373,7 @@ static bool fill_batch(struct loader *l, struct lane *lane)
 
         if (!shift_ttls(l, &object))
             return false;
-        bool suits = suits_batch(job, &object);
+        bool suits = restore_batch_suits(&object) && !is_expired(job, object.body);
         uint8_t added = suits && rises && restore_batch_add(&l->batch, object.key, object.body);
 
         if (suits && !added && buf_len(&lane->batched) > 0)
@@ -430,7 +419,7 @@ static void note_confirmed(struct lane *lane, struct slice confirmed)
 /* A low rate keeps the steps short. */
 static size_t bytes_to_read(const struct job *job, const struct lane *lane)
 {
-    uint64_t share = job->throttle.per_second / LANES / 8;
+    uint64_t share = job->throttle.per_second / RESTORE_LANES / 8;
 
     return uses_batches(job, lane)
                ? min_u64(BATCH_BYTES,
@@ -450,7 +439,7 @@ static bool read_block(struct loader *l, struct lane *lane)
         if (!lane->reading) {
             const struct archive_file *file = &a->files[lane->next_file++];
 
-            if (file->kind != ARCHIVE_OBJECTS || lane != &l->lanes[file->part % LANES])
+            if (file->kind != ARCHIVE_OBJECTS || lane != &l->lanes[file->part % RESTORE_LANES])
                 continue;
             if (buf_len(&lane->blocks) > 0 && !(file->is_change && lane->stream.file.is_change)) {
                 lane->next_file--;
@@ -477,10 +466,26 @@ static bool read_block(struct loader *l, struct lane *lane)
     return true;
 }
 
+static bool read_feed(struct loader *l, struct lane *lane)
+{
+    struct slice record;
+    int rc = 0;
+
+    buf_clear(&lane->blocks);
+    while (rc == 0 && buf_len(&lane->blocks) < BATCH_BYTES &&
+           (rc = l->feed->next_record(l->feed->arg, (uint32_t)(lane - l->lanes), &record)) == 0)
+        rc = buf_append(&lane->blocks, record.data, record.len);
+    lane->unsent = buf_slice(&lane->blocks);
+    return rc == 0 || rc == -ERR_NOTFOUND ||
+           job_fail(l->job, "cannot read the sorted keys: %s", err_text(rc));
+}
+
 static bool check_marker(struct loader *l, struct lane *lane)
 {
     int64_t run;
 
+    if (l->feed != NULL)
+        return l->feed->proceed(l->feed->arg, false);
     if ((!lane->failed && lane->unsent.len == 0) ||
         clock_mono_us() - l->checked_us < MARKER_EVERY_US)
         return true;
@@ -510,7 +515,8 @@ static bool end_block(struct loader *l, struct lane *lane)
     lane->file_bytes = 0;
     lane->failing_since_us = 0;
     job_advance(job, lane->records.len);
-    return (lane->unsent.len > 0 || job_archive_ok(job, read_block(l, lane))) &&
+    return (lane->unsent.len > 0 ||
+            (l->feed != NULL ? read_feed(l, lane) : job_archive_ok(job, read_block(l, lane)))) &&
            check_marker(l, lane) && send_next(l, lane);
 }
 
@@ -557,28 +563,31 @@ static bool confirm_marker(struct job *job, int64_t run)
     return ok && (found == run || job_fail(job, SUBJECT ": " JOB_CANCELLED));
 }
 
-bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift)
+bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift,
+                          const struct restore_feed *feed)
 {
-    struct loader l = {.job = job, .shift = shift, .run = run, .checked_us = clock_mono_us()};
-    struct pipeline *nodes[LANES];
+    struct loader l = {
+        .job = job, .shift = shift, .feed = feed, .run = run, .checked_us = clock_mono_us()};
+    struct pipeline *nodes[RESTORE_LANES];
     size_t opened = 0;
     bool ok = true;
 
+    l.batch.keys = feed != NULL ? feed->keys : archive_totals(&job->archive, 0).keys;
     job_expect_database(job, 0);
-    for (size_t i = 0; i < LANES; i++) {
+    for (size_t i = 0; i < RESTORE_LANES; i++) {
         l.lanes[i].stream.fd = -1;
         nodes[i] = &l.lanes[i].node;
     }
-    while (ok && opened < LANES)
+    while (ok && opened < RESTORE_LANES)
         ok = job_open(job, nodes[opened++]);
     for (bool busy = true; ok && busy;) {
         busy = false;
-        for (size_t i = 0; ok && i < LANES; i++) {
+        for (size_t i = 0; ok && i < RESTORE_LANES; i++) {
             ok = serve_lane(&l, &l.lanes[i]);
             busy |= nodes[i]->pending > 0;
         }
         if (ok && busy)
-            pipeline_wait(nodes, LANES, 250);
+            pipeline_wait(nodes, RESTORE_LANES, 250);
     }
     for (size_t i = 0; i < opened; i++) {
         pipeline_close(nodes[i]);
@@ -586,7 +595,8 @@ bool restore_objects_load(struct job *job, int64_t run, struct ttl_shift *shift)
         buf_free(&l.lanes[i].blocks);
         buf_free(&l.lanes[i].batched);
     }
-    ok = ok && restore_members_finish(&l.members, job) && confirm_marker(job, run);
+    ok =
+        ok && restore_members_finish(&l.members, job) && (feed != NULL || confirm_marker(job, run));
     restore_members_free(&l.members);
     restore_batch_free(&l.batch);
     return ok;

@@ -35,6 +35,7 @@
 #define COPY_STAGE_TTL_MS "3600000"
 #define COPY_STAGE_PREFIX 256 /* bytes of the key that start its staging name, for ACL patterns */
 #define COPY_GONE_MS      1   /* the expiry of a hash field that the source no longer has */
+#define COPY_KEPT_BYTES   ((size_t)60 << 10) /* of a key that copy.keep may take */
 #define COPY_RETRY_US     30000000u
 
 #define COPY_WITHOUT_FOLLOW "pause the writers and import without --follow"
@@ -86,6 +87,13 @@ struct key {
     struct key_revisions revisions; /* `after` is 0 if they are unknown */
 };
 
+/* A whole value: a string, or the items of a collection. */
+struct copy_value {
+    struct slice string;
+    const struct item *items;
+    size_t count;
+};
+
 struct copy {
     struct server source, target;
     struct rdb_output *output; /* not NULL: the target is this file, and has no connection */
@@ -101,6 +109,10 @@ struct copy {
     uint64_t run_id;         /* makes the staging names unique */
     struct throttle throttle;
     struct progress progress;
+
+    /* Optional. It is offered each small key, which then needs no commands if it returns true (sorted_import.h). */
+    bool (*keep)(void *arg, const struct key *key, const struct copy_value *value);
+    void *keep_arg;
 
     uint64_t moved[KEY_TYPES], gone, existing, rejected, with_siblings, without_field_ttls;
     uint64_t libraries, followed, different;
@@ -220,6 +232,11 @@ enum copy_result write_check_elements(struct copy *c, const struct key *key,
 
 /* Makes sure that the target's clock is known. A target that refuses TIME gets a probe key beside `key`. */
 enum copy_result write_learn_clock(struct copy *c, const struct key *key);
+
+static inline bool write_keeps(struct copy *c, const struct key *key, struct copy_value value)
+{
+    return c->keep != NULL && c->keep(c->keep_arg, key, &value);
+}
 
 /* Each queues the commands that make the key appear. A collection is either staged, or whole in c->items. */
 void write_string(struct copy *c, struct key *key, struct slice value);

@@ -228,6 +228,39 @@ static bool send_mset(struct load *l, struct entry *first, size_t most)
     return true;
 }
 
+struct offer {
+    struct copy *copy;
+    const struct key *key;
+    bool is_kept;
+};
+
+static void offer_string(void *offer, struct slice value)
+{
+    struct offer *o = offer;
+
+    o->is_kept = write_keeps(o->copy, o->key, (struct copy_value){.string = value});
+}
+
+static void offer_items(void *offer, const struct item *items, size_t count)
+{
+    struct offer *o = offer;
+
+    o->is_kept = write_keeps(o->copy, o->key, (struct copy_value){.items = items, .count = count});
+}
+
+static bool keeps(struct load *l, const struct rdb_record *record, const struct key *key)
+{
+    struct offer o = {l->copy, key, false};
+
+    if (l->copy->keep != NULL &&
+        record->weight < (key->type == KEY_STRING ? COPY_KEPT_BYTES : RDB_RUN_BYTES))
+        rdb_value_visit(l->rebuild.file, record,
+                        &(struct rdb_visitor){&o, offer_string, .items = offer_items});
+    if (o.is_kept)
+        count_bytes(l->copy, key->bytes);
+    return o.is_kept;
+}
+
 static void send_batch(struct load *l, struct batch *b)
 {
     struct copy *c = l->copy;
@@ -243,11 +276,12 @@ static void send_batch(struct load *l, struct batch *b)
             continue;
         e->keys = 1;
         enum copy_result result = rebuild_describe(&l->rebuild, &e->record, &key);
+        bool sends = result == COPY_OK && !keeps(l, &e->record, &key);
 
-        if (result == COPY_OK)
+        if (sends)
             result = rebuild_is_small(&e->record) ? rebuild_small(&l->rebuild, &e->record, &key)
                                                   : COPY_TOO_LARGE;
-        if (result == COPY_OK)
+        if (sends && result == COPY_OK)
             e->state = ENTRY_SENT;
         else
             settle(l, b, e, result);

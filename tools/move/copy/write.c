@@ -102,7 +102,7 @@ void write_string(struct copy *c, struct key *key, struct slice value)
 {
     if (c->output != NULL)
         rdb_output_string(c->output, key, value);
-    else
+    else if (!write_keeps(c, key, (struct copy_value){.string = value}))
         rebuild_whole(&(struct rebuild){.copy = c, .send = queue, .arg = &c->target.pipe}, key,
                       value);
     key->bytes = key->name.len + value.len;
@@ -187,6 +187,8 @@ void write_collection(struct copy *c, struct key *key, bool is_staged)
             rdb_output_collection(c->output, key, items, count);
         return;
     }
+    if (!is_staged && write_keeps(c, key, (struct copy_value){.items = items, .count = count}))
+        return;
     if (!c->target.available || (is_staged && c->outgrown))
         pipeline_command(p, 1, (const struct slice[]){slice_str("MULTI")});
     if (!is_staged) {

@@ -120,6 +120,8 @@ struct slice rdb_file_name(struct rdb_file *f, const struct rdb_record *record);
 
 /* ---- rdb_value.c ---- */
 
+#define RDB_RUN_BYTES ((uint64_t)32 << 10) /* a collection with less weight has only one part */
+
 /* Gets the parts of a value in order. Each callback is optional. */
 struct rdb_visitor {
     void *arg;

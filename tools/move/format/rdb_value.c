@@ -6,7 +6,6 @@
 #include "core/linearizable/collection/rdb_collection.h"
 #include "core/linearizable/data/rdb_string.h"
 
-#define RUN_BYTES ((uint64_t)32 << 10)
 #define PAYLOAD_BYTES                                                                              \
     ((uint64_t)8 * LIMIT_VALUE) /* more than any run of permitted elements weighs */
 #define STRING_HEADER 5
@@ -119,7 +118,7 @@ static bool visit_collection(struct rdb_file *f, const struct rdb_record *record
     for (uint64_t left = rdb_input_number(f), count; left > 0; left -= count) {
         uint64_t start = f->at, before = rdb_input_weight(f);
 
-        for (count = 0; count < left && rdb_input_weight(f) - before < RUN_BYTES && !f->failed;
+        for (count = 0; count < left && rdb_input_weight(f) - before < RDB_RUN_BYTES && !f->failed;
              count++)
             rdb_input_skip(f, part + 1);
         if (rdb_input_weight(f) - before > PAYLOAD_BYTES)

@@ -5,9 +5,11 @@
 #include "tools/move/import/head_sorter.h"
 
 #include "base/err.h"
+#include "base/paths.h"
 #include "base/row_batch.h"
 #include "core/linearizable/data/data_row.h"
-#include "core/ring/position.h"
+#include "store/fs/file.h"
+#include "tools/move/format/rdb_file.h"
 
 #include <errno.h>
 #include <unistd.h>
@@ -35,8 +37,7 @@ struct sorter_run {
 
 static int compare_ids(struct hash128 a, struct hash128 b)
 {
-    return a.high != b.high ? (a.high > b.high) - (a.high < b.high)
-                            : (a.low > b.low) - (a.low < b.low);
+    return hash128_is_below(b, a) - hash128_is_below(a, b);
 }
 
 static size_t count_runs(const struct head_sorter *s)
@@ -47,6 +48,19 @@ static size_t count_runs(const struct head_sorter *s)
 static struct sorter_run *run_at(const struct head_sorter *s, size_t index)
 {
     return (struct sorter_run *)buf_head(&s->runs) + index;
+}
+
+int head_sorter_open(struct head_sorter *s)
+{
+    s->fd = rdb_open_spool(s->folder);
+    return s->fd < 0 ? err_from_errno(errno) : 0;
+}
+
+int head_sorter_check_room(const struct head_sorter *s)
+{
+    uint64_t taken = s->shares * s->file_bytes + s->other_bytes;
+
+    return file_disk_space(s->folder).free_bytes < taken ? -ERR_DISKFULL : 0;
 }
 
 /* Memory. */
@@ -101,36 +115,30 @@ static int write_block(struct head_sorter *s, struct row_batch_writer *w)
 {
     int rc = row_batch_end(w);
 
-    if (rc == 0)
-        store_le32(buf_head(&s->batch), (uint32_t)row_batch_len(w));
-    for (ssize_t n; rc == 0 && buf_len(&s->batch) > 0; s->file_bytes += (size_t)n) {
-        if ((n = write(s->fd, buf_head(&s->batch), buf_len(&s->batch))) < 0)
-            return err_from_errno(errno);
-        buf_consume(&s->batch, (size_t)n);
-    }
+    if (rc != 0)
+        return rc;
+    store_le32(buf_head(&s->batch), (uint32_t)row_batch_len(w));
+    s->file_bytes += buf_len(&s->batch);
+    rc = paths_write_all(s->fd, buf_slice(&s->batch)) == 0 ? 0 : err_from_errno(errno);
+    buf_clear(&s->batch);
     return rc;
 }
 
 static int add_entry(struct head_sorter *s, struct row_batch_writer *w,
                      const struct sorter_entry *e)
 {
-    struct slice plain = slice_of(e->bytes, e->len), name, inline_value;
+    struct sorted_head head = {e->id, .value = stored_value_plain(slice_of(e->bytes, e->len))};
     struct data_row_key key = {0};
-    struct data_head fields;
-    int rc = data_row_decode_head(plain, &fields, &name, &inline_value);
-
-    ASSERT(rc == 0);
-    struct sorted_head head = {e->id, fields.generation, position_slot_of_key(name),
-                               .value = packed_plan_store(&s->history, plain, 0, &s->scratch)};
+    int rc = s->on_spill != NULL ? s->on_spill(s->arg, &head) : 0;
 
     if (buf_len(&s->batch) == 0) {
-        rc = buf_append(&s->batch, (uint8_t[4]){0}, 4);
+        rc = rc != 0 ? rc : buf_append(&s->batch, (uint8_t[4]){0}, 4);
         row_batch_begin(w, &s->batch);
     }
     data_row_add_id(&key, head.id);
     data_row_add_number(&key, head.generation, 8);
     row_batch_add(w, data_row_add_number(&key, head.slot, 2), &head.value);
-    return rc != 0 ? rc : s->on_spill(s->arg, &head);
+    return rc;
 }
 
 static int compare_entries(const void *a, const void *b)
@@ -167,7 +175,11 @@ static int write_run(struct head_sorter *s)
 
 int head_sorter_spill(struct head_sorter *s)
 {
-    return s->memory > FIRST_RUN_BYTES + 2 * BLOCK_BYTES * count_runs(s) ? write_run(s) : 0;
+    if (s->memory <= FIRST_RUN_BYTES / s->shares + 2 * BLOCK_BYTES * count_runs(s))
+        return 0;
+    int rc = write_run(s);
+
+    return rc != 0 ? rc : head_sorter_check_room(s);
 }
 
 /* Merging. The heap has the runs that are not at their ends, except for the current one. */
@@ -271,7 +283,6 @@ void head_sorter_close(struct head_sorter *s)
     buf_free(&s->runs);
     buf_free(&s->heap);
     buf_free(&s->batch);
-    buf_free(&s->scratch);
     if (s->fd >= 0)
         close(s->fd);
 }

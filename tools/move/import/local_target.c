@@ -5,9 +5,8 @@
 #include "tools/move/import/local_target.h"
 
 #include "base/err.h"
-#include "store/fs/file.h"
+#include "core/ring/position.h"
 #include "store/lmdb/lmdb_env.h"
-#include "tools/move/format/rdb_file.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -102,11 +101,18 @@ static uint64_t read_clock(void *target)
     return (uint64_t)server_now_ms(((struct local_target *)target)->clock);
 }
 
-static int put_owner(void *target, const struct sorted_head *head)
+static int on_spill(void *target, struct sorted_head *head)
 {
+    struct local_target *t = target;
+    struct slice name, inline_value;
     struct data_row_key key;
+    struct data_head fields;
     uint8_t slot[4];
 
+    ASSERT(data_row_decode_head(head->value.bytes, &fields, &name, &inline_value) == 0);
+    head->generation = fields.generation;
+    head->slot = position_slot_of_key(name);
+    head->value = packed_plan_store(&t->history, head->value.bytes, 0, &t->compressed);
     store_le32(slot, head->slot);
     return head->generation == 0 ? 0
                                  : put_row(target, data_row_elements(&key, EPOCH, head->generation),
@@ -145,9 +151,10 @@ int local_target_open(struct local_target *t, uint64_t seed)
                                          .settings = &t->settings,
                                          .pause_work = 1u << 20};
     t->state_len = data_row_encode_state(&(struct data_state){.seed = seed}, t->state);
-    t->heads =
-        (struct head_sorter){.fd = rdb_open_spool(t->folder), .on_spill = put_owner, .arg = t};
-    return t->heads.fd < 0 ? err_from_errno(errno) : create_file(t);
+    t->heads = (struct head_sorter){t->folder, .shares = 1, .on_spill = on_spill, .arg = t};
+    int rc = head_sorter_open(&t->heads);
+
+    return rc != 0 ? rc : create_file(t);
 }
 
 void local_target_close(struct local_target *t)
@@ -158,22 +165,20 @@ void local_target_close(struct local_target *t)
         lmdb_env_close(t->env);
     head_sorter_close(&t->heads);
     buf_free(&t->effects);
+    buf_free(&t->compressed);
 }
 
 static int tidy_up(struct local_target *t)
 {
-    uint64_t spilled = t->heads.file_bytes;
     int rc = head_sorter_spill(&t->heads);
 
     buf_clear(&t->effects);
     buf_shrink(&t->effects, LIMIT_DATA_EFFECTS);
-    if (rc != 0 || (t->dirty_bytes < COMMIT_BYTES && spilled == t->heads.file_bytes))
+    if (rc != 0 || t->dirty_bytes < COMMIT_BYTES)
         return rc;
     rc = begin_writing(t);
-    return rc == 0 && file_disk_space(t->folder).free_bytes <
-                          t->heads.file_bytes + lmdb_env_bytes(t->env)
-               ? -ERR_DISKFULL
-               : rc;
+    t->heads.other_bytes = lmdb_env_bytes(t->env);
+    return rc != 0 ? rc : head_sorter_check_room(&t->heads);
 }
 
 int local_target_execute(struct local_target *t, size_t count, const struct slice *words,

@@ -7,6 +7,7 @@
 #define CLOCKWISE_TOOLS_MOVE_IMPORT_LOCAL_TARGET_H
 
 #include "core/linearizable/data/data.h"
+#include "store/runs/packed_plan.h"
 #include "tools/backup/format/backup_files.h"
 #include "tools/move/import/head_sorter.h"
 #include "tools/move/server/server.h"
@@ -26,7 +27,8 @@ struct local_target {
     size_t state_len;
     struct data_settings settings;
     struct data_keyspace keyspace;
-    struct buf effects;
+    struct buf effects, compressed;
+    struct packed_history history;
 
     bool reads_elements;
     uint64_t generation; /* of the last value that has a head */
@@ -38,8 +40,7 @@ struct local_target {
 int local_target_open(struct local_target *t, uint64_t seed);
 void local_target_close(struct local_target *t);
 
-/* Appends the reply, which may be an error. -ERR_DISKFULL while the folder still has as much room as the files take, because a node may
- * need that for the same data. */
+/* Appends the reply, which may be an error. -ERR_DISKFULL as of head_sorter_check_room(). */
 int local_target_execute(struct local_target *t, size_t count, const struct slice *words,
                          struct resp_out *reply);
 

@@ -4,8 +4,9 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/rand.h"
-#include "tools/backup/restore/restore.h"
+#include "core/protocol.h"
 #include "tools/move/format/psync.h"
+#include "tools/move/import/local_objects.h"
 #include "tools/move/import/local_target.h"
 
 #include <stdio.h>
@@ -22,7 +23,9 @@ struct sorted_import {
     struct sorted_import_options options;
     struct copy before;
     struct local_target local;
-    int error; /* of the local target */
+    struct local_objects objects; /* in its place for an available database */
+    bool keeps_collections;
+    int error; /* of either */
     uint64_t probed_us;
 
     struct buf words;
@@ -111,49 +114,86 @@ void sorted_import_execute(struct sorted_import *s, size_t count, const struct s
     resp_clear(&s->reply);
 }
 
+static bool keep(void *import, const struct key *key, const struct copy_value *value)
+{
+    struct sorted_import *s = import;
+
+    if (!proceed(s, false) || (key->type != KEY_STRING && !s->keeps_collections))
+        return s->copy->stop[0] != 0;
+    int rc = local_objects_add(&s->objects, key, value);
+
+    s->feed.keys += rc == 0;
+    if (rc != 0 && rc != -ERR_AGAIN)
+        copy_fail(s->copy, COPY_STOP, "%s", err_text(s->error = rc));
+    return rc != -ERR_AGAIN;
+}
+
 /* False unless the user has the rights of a restore, and the database can be filled. */
-static bool read_seed(struct server *target, uint64_t *seed)
+static bool probe(struct sorted_import *s, struct server *target)
 {
     struct pipeline *p = &target->lookup;
     const struct reply *reply;
 
-    if (pipeline_call(p, &reply, "CW.BACKUP", "INFO", NULL) != 0 || reply->type != REPLY_ARRAY)
+    if (pipeline_call(p, &reply, "CW.BACKUP", "INFO", NULL) != 0 ||
+        reply_at(reply, 9)->number < PROTOCOL_ROW_BATCHES)
         return false;
-    pipeline_command(p, WORDS("CW.RESTORE", slice_str("DATABASE"), NUMBER_WORD(target->database),
-                              slice_str("SHARD"), slice_str("0"), slice_str("SEED")));
+    s->keeps_collections = reply_at(reply, 12)->number != 0;
+    if (target->available)
+        pipeline_command(p, WORDS("CW.RESTORE", slice_str("GET"), slice_str(JOB_MARKER)));
+    else
+        pipeline_command(p,
+                         WORDS("CW.RESTORE", slice_str("DATABASE"), NUMBER_WORD(target->database),
+                               slice_str("SHARD"), slice_str("0"), slice_str("SEED")));
     if (pipeline_read(p, &reply) != 0)
         return false;
-    *seed = (uint64_t)reply->number;
-    return reply->type == REPLY_INTEGER;
+    s->feed.seed = (uint64_t)reply->number;
+    return reply->type == (target->available ? REPLY_NIL : REPLY_INTEGER);
+}
+
+static void free_import(struct sorted_import *s)
+{
+    if (s->options.target->available)
+        local_objects_close(&s->objects);
+    else
+        local_target_close(&s->local);
+    buf_free(&s->words);
+    resp_free(&s->reply);
+    resp_free(&s->results);
+    free(s);
 }
 
 struct sorted_import *sorted_import_begin(struct copy *c,
                                           const struct sorted_import_options *options)
 {
+    struct server *target = options->target;
     struct sorted_import *s;
-    uint64_t seed;
 
     if ((options->keys < LEAST_KEYS && options->bytes < LEAST_BYTES) ||
-        c->throttle.per_second != 0 || c->stop[0] != 0 || server_count_keys(options->target) > 0 ||
-        !read_seed(options->target, &seed) || (s = malloc(sizeof *s)) == NULL)
+        c->throttle.per_second != 0 || c->stop[0] != 0 || server_count_keys(target) > 0 ||
+        (s = malloc(sizeof *s)) == NULL)
         return NULL;
     *s = (struct sorted_import){.copy = c,
                                 .options = *options,
                                 .before = *c,
                                 .local = {.folder = options->spool_directory,
-                                          .clock = options->target,
+                                          .clock = target,
                                           .keeps_expired = options->renew != NULL},
-                                .restore = JOB_INIT("restore"),
-                                .feed = {.seed = seed}};
-    if (local_target_open(&s->local, seed) != 0) {
-        local_target_close(&s->local);
+                                .restore = JOB_INIT("restore")};
+    if (!probe(s, target)) {
         free(s);
         return NULL;
     }
     resp_init(&s->reply);
     resp_init(&s->results);
-    c->sorts = true;
-    if (options->renew == NULL)
+    if ((target->available ? local_objects_open(&s->objects, options->spool_directory)
+                           : local_target_open(&s->local, s->feed.seed)) != 0) {
+        free_import(s);
+        return NULL;
+    }
+    c->sorts = !target->available;
+    c->keep = target->available ? keep : NULL;
+    c->keep_arg = s;
+    if (c->sorts && options->renew == NULL)
         pipeline_open_local(&c->target.pipe, serve, s);
     return s;
 }
@@ -166,6 +206,23 @@ static int next_row(void *import, bool rewinds, struct archive_row *row, uint32_
     int rc = rewinds ? local_target_rewind(&s->local) : 0;
 
     return rc != 0 ? rc : local_target_next(&s->local, row, slot);
+}
+
+static int next_record(void *import, uint32_t lane, struct slice *record)
+{
+    struct sorted_head head = {0};
+    int rc = head_sorter_next(&((struct sorted_import *)import)->objects.lanes[lane], &head);
+
+    *record = head.value.bytes;
+    return rc;
+}
+
+/* Its connections enter the gate, so they write nothing once clients may. */
+static bool send_objects(struct sorted_import *s)
+{
+    s->error = local_objects_rewind(&s->objects);
+    s->restore.gate = *s->options.target->gate;
+    return s->error == 0 && restore_objects_load(&s->restore, 0, &(struct ttl_shift){0}, &s->feed);
 }
 
 /* The marker notices a flush from now on, and the status an earlier one. */
@@ -194,20 +251,24 @@ static bool send_rows(struct sorted_import *s)
     int64_t run = (int64_t)(rand_id() >> 2 << 1) | RESTORE_RUN_ORDINARY;
     bool ok = false, has_begun = false, is_lost = true;
 
-    s->feed =
-        (struct restore_feed){.seed = s->feed.seed, .next = next_row, .proceed = proceed, .arg = s};
+    s->feed = (struct restore_feed){s->feed.seed,       s->feed.keys,
+                                    .next = next_row,   .next_record = next_record,
+                                    .proceed = proceed, .arg = s};
     job->retry_for_us = COPY_RETRY_US;
     job->progress.quiet = true;
     s->copy->progress.text = "sending the sorted keys";
-    for (int i = 0; i < CONNECTIONS && !ok && is_lost && proceed(s, true); i++) {
-        ok = job_connect(job, &target->conf) &&
-             (has_begun = has_begun || restore_rows_begin(job, run, &source)) &&
-             restore_rows_load(job, run, &source) && confirm(s, run);
-        is_lost = job->node.error != 0;
+    for (int i = 0; i < CONNECTIONS && !ok && is_lost && s->error == 0 && proceed(s, true); i++) {
+        ok =
+            job_connect(job, &target->conf) &&
+            (target->available ? send_objects(s)
+                               : (has_begun = has_begun || restore_rows_begin(job, run, &source)) &&
+                                     restore_rows_load(job, run, &source) && confirm(s, run));
+        is_lost = job->has_lost_connection || job->node.error != 0;
+        job->has_lost_connection = false;
         pipeline_close(&job->node);
     }
     s->copy->progress.text = NULL;
-    if (job->is_cancelled)
+    if (!ok && proceed(s, true) && job->is_cancelled)
         copy_fail(s->copy, COPY_STOP,
                   "database %u of the target was flushed or restored during the import",
                   target->database);
@@ -218,19 +279,20 @@ bool sorted_import_end(struct sorted_import *s)
 {
     struct copy *c = s->copy;
 
-    if (s->options.renew == NULL) {
+    if (c->sorts && s->options.renew == NULL) {
         pipeline_close(&c->target.pipe);
         c->target.pipe = s->before.target.pipe;
     }
     c->sorts = false;
+    c->keep = NULL;
+    bool has_arrived = c->stop[0] == 0 && s->error == 0 && send_rows(s);
+
     if (s->error != 0) {
         c->stop[0] = 0;
         c->disconnected = false;
         copy_note(c, "cannot sort the keys in %s: %s; see --spool", s->options.spool_directory,
                   err_text(s->error));
     }
-    bool has_arrived = s->error == 0 && c->stop[0] == 0 && send_rows(s);
-
     if (!has_arrived) {
         c->progress = s->before.progress;
         memcpy(c->moved, s->before.moved, sizeof c->moved);
@@ -247,10 +309,6 @@ bool sorted_import_end(struct sorted_import *s)
         c->indexes = s->before.indexes;
         copy_note(c, "database %u starts again, with slower commands", s->options.target->database);
     }
-    local_target_close(&s->local);
-    buf_free(&s->words);
-    resp_free(&s->reply);
-    resp_free(&s->results);
-    free(s);
+    free_import(s);
     return !repeats;
 }

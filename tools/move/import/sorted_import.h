@@ -1,5 +1,6 @@
-/* Fills an empty linearizable database by the path of a restore (docs/internals/import.md#sorted-imports). The commands of the import run
- * inside the tool, which then sends the sorted rows. The database stays open to readers, and gets the keys at the end. */
+/* Fills an empty database by the path of a restore (docs/internals/import.md#sorted-imports). The tool sorts the keys, and sends them at
+ * the end. The database stays open to readers. For a linearizable one, the commands of the import run inside the tool. Of an available
+ * one it keeps the small keys, and commands write the others at once. */
 #ifndef CLOCKWISE_TOOLS_MOVE_IMPORT_SORTED_IMPORT_H
 #define CLOCKWISE_TOOLS_MOVE_IMPORT_SORTED_IMPORT_H
 
@@ -15,7 +16,8 @@ struct sorted_import_options {
     void *arg;
 };
 
-/* NULL if ordinary commands must write the keys, or are as good. Without `renew`, c->target.pipe leads into the tool until the end. */
+/* NULL if ordinary commands must write the keys, or are as good. Without `renew`, it sets c->keep, or c->target.pipe leads into the
+ * tool until the end. */
 struct sorted_import *sorted_import_begin(struct copy *c,
                                           const struct sorted_import_options *options);
 
