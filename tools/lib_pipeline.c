@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "base/resp_reply.h"
 #include "ipc/resp_split.h"
 
 #include <errno.h>
@@ -110,6 +111,18 @@ void pipeline_open_local(struct pipeline *p, pipeline_serve_fn *serve, void *arg
     p->error = 0;
     p->serve = serve;
     p->serve_arg = arg;
+}
+
+int pipeline_move_reply(struct resp_out *reply, struct buf *to)
+{
+    size_t len = resp_len(reply);
+    uint8_t *room = buf_reserve(to, len + 1);
+
+    if (room == NULL || reply->failed)
+        return -ERR_NOMEM;
+    resp_read(reply, room, len);
+    buf_filled(to, len);
+    return 0;
 }
 
 int pipeline_reopen(struct pipeline *p, const struct resp_client_conf *conf)

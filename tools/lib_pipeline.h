@@ -48,6 +48,10 @@ bool reply_is_error(const struct reply *reply, const char *prefix);
 /* A server in this process. It removes one command from *commands, and appends the reply. 0 or an error, which is final. */
 typedef int pipeline_serve_fn(void *arg, struct slice *commands, struct buf *replies);
 
+/* For such a server. 0 or -ERR_NOMEM. */
+struct resp_out;
+int pipeline_move_reply(struct resp_out *reply, struct buf *to);
+
 struct pipeline {
     struct resp_client client; /* client.why explains the last error */
     char address[280];         /* HOST:PORT or the socket's path, for messages */

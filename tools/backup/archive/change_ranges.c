@@ -198,7 +198,6 @@ int change_ranges_select(struct key_index *x, uint32_t partition, uint64_t now_m
     buf_clear(&p->cursors);
     for (uint32_t i = 0; rc == 0 && i < count; i++)
         rc = keep_cursor(&p->cursors, &reports[i]);
-    /* Members of an earlier release send no reports. */
     if (rc == 0 && (count == 0 || x->time_ms == 0))
         rc = EVERYTHING;
     for (uint32_t i = 0; rc == 0 && i < count; i++)

@@ -201,15 +201,17 @@ static bool is_connected_directly(const struct job *job, struct slice seen)
 }
 
 /* Behind a tunnel or a NAT, the announced address may lead nowhere, or to another server, which must not get the password. */
-bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct pipeline *p)
+struct pipeline *job_open_leader(struct job *job, uint32_t database, uint32_t shard,
+                                 uint32_t timeout_ms)
 {
     char host[LIMIT_HOST], port[NUMBER_INT64_SIZE], digits[2][NUMBER_INT64_SIZE];
     struct resp_client_conf conf = *job->conf;
+    struct pipeline *p;
     const struct reply *reply;
 
     /* The login for a Unix socket has no TLS, and must not cross the network. */
     if (job->lacks_direct_route || job->cluster_id == 0 || conf.socket != NULL)
-        return false;
+        return NULL;
     pipeline_command(&job->node, 4,
                      (struct slice[]){slice_str("CW.BACKUP"), slice_str("LEADER"),
                                       number_format_int64(database, digits[0]),
@@ -219,8 +221,8 @@ bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct 
                                               : pipeline_read(&job->node, &reply) == 0;
 
     if (!has_reply || reply_at(reply, 1)->type != REPLY_INTEGER ||
-        !is_connected_directly(job, reply_at(reply, 2)->text))
-        return false;
+        !is_connected_directly(job, reply_at(reply, 2)->text) || (p = malloc(sizeof *p)) == NULL)
+        return NULL;
     snprintf(host, sizeof host, "%.*s", (int)reply[1].text.len, (const char *)reply[1].text.data);
     snprintf(port, sizeof port, "%" PRId64, reply_at(reply, 1)->number);
     conf.host = host;
@@ -231,11 +233,19 @@ bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct 
     job->lacks_direct_route =
         pipeline_read(p, &reply) != 0 || !is_same_ring(job, reply) ||
         (job->gate.token != 0 && gate_call(p, &job->gate, "ENTER", NULL) != 0);
-    if (job->lacks_direct_route)
-        pipeline_close(p);
-    p->client.timeout_ms = job->node.client.timeout_ms;
+    p->client.timeout_ms = timeout_ms;
     p->max_reply = LIMIT_FRAME;
-    return !job->lacks_direct_route;
+    if (job->lacks_direct_route)
+        job_close_leader(&p);
+    return p;
+}
+
+void job_close_leader(struct pipeline **p)
+{
+    if (*p != NULL)
+        pipeline_close(*p);
+    free(*p);
+    *p = NULL;
 }
 
 static void try_to_reconnect(struct job *job)
@@ -293,7 +303,6 @@ bool job_read(struct job *job, struct pipeline *p, const struct reply **reply)
     return true;
 }
 
-/* A node of a release without shards does not send the numbers. */
 static bool take_shards(struct job *job, const struct reply *info)
 {
     for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {

@@ -144,8 +144,10 @@ void job_begin_command_on(const struct job *job, struct pipeline *p, const char 
 bool job_open(struct job *job, struct pipeline *p);
 
 /* Connect to the worker that probably leads a shard, which saves its data a hop. job->node must have no pending reply. It prints
- * nothing. False, with nothing to close, if that is job->node's own worker, cannot be reached, or would bypass a proxy. */
-bool job_open_leader(struct job *job, uint32_t database, uint32_t shard, struct pipeline *p);
+ * nothing. NULL if that is job->node's own worker, cannot be reached, or would bypass a proxy. */
+struct pipeline *job_open_leader(struct job *job, uint32_t database, uint32_t shard,
+                                 uint32_t timeout_ms);
+void job_close_leader(struct pipeline **p); /* *p may be NULL, and is so afterwards */
 
 /* Tie a connection to job->gate, so that the node closes it if the restore is aborted. */
 bool job_enter_gate(struct job *job, struct pipeline *p);

@@ -86,7 +86,6 @@ struct parts {
     struct key_scan_hooks hooks;
     void *hooks_arg;
     size_t page_bytes; /* to request in a batch */
-    bool has_reports;  /* the members can send them */
 };
 
 static struct parts *new_parts(struct job *job, enum purpose purpose, uint32_t unread_dcs)
@@ -705,9 +704,8 @@ static bool begin_partition(struct key_scan *scan)
 
     scan->from = (struct position){{(uint8_t)(top_bits >> 8), (uint8_t)top_bits}};
     scan->has_sources = true;
-    scan->request = scan->parts->has_reports ? BACKUP_CHANGES : BACKUP_PAGE;
-    return load_sources(scan, scan->partition) &&
-           (scan->parts->hooks.begin == NULL || scan->parts->has_reports || choose_ranges(scan));
+    scan->request = scan->parts->hooks.begin != NULL ? BACKUP_CHANGES : BACKUP_PAGE;
+    return load_sources(scan, scan->partition);
 }
 
 /* Merge the objects up to the end of the shortest page. */
@@ -763,8 +761,9 @@ bool key_scan_again(struct key_scan *scan, const struct position_range *ranges, 
 
 static bool has_small_reply(const struct key_scan *scan)
 {
-    return scan->parts->has_reports && (!scan->has_sources || (scan->request == BACKUP_RANGES &&
-                                                               scan->range_count <= FEW_RANGES));
+    return scan->parts->hooks.begin != NULL &&
+           (!scan->has_sources ||
+            (scan->request == BACKUP_RANGES && scan->range_count <= FEW_RANGES));
 }
 
 /* A page names the start of the next, so only different parts can share a round trip. Within a data centre, more
@@ -871,7 +870,6 @@ bool key_scan_backup(struct job *job, const struct key_scan_hooks *hooks, key_sc
         return false;
     parts->hooks = *hooks;
     parts->hooks_arg = arg;
-    parts->has_reports = hooks->begin != NULL;
     bool ok = !job->allow_partial ? scan_between_restores(parts, each, arg)
                                   : scan_parts(parts, each, arg);
 

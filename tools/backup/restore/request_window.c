@@ -21,13 +21,8 @@ static void push(const struct window_request *r)
 
 static void close_leaders(struct request_window *w)
 {
-    for (struct pipeline **p = w->leaders; p < w->leaders + LIMIT_SHARDS; p++) {
-        if (*p != NULL && *p != &w->job->node) {
-            pipeline_close(*p);
-            free(*p);
-        }
-        *p = NULL;
-    }
+    for (size_t i = 0; i < LIMIT_SHARDS; i++)
+        job_close_leader(&w->leaders[i]);
     w->has_leaders = false;
 }
 
@@ -78,31 +73,18 @@ static bool await(struct request_window *w, uint64_t count, uint64_t bytes)
     return true;
 }
 
-/* No request of the shard may be in flight. */
-static void try_leader(struct request_window *w, uint32_t shard)
-{
-    struct pipeline *p = malloc(sizeof *p);
-
-    if (p != NULL && job_open_leader(w->job, w->database, shard, p)) {
-        p->client.timeout_ms = DIRECT_TIMEOUT_MS;
-        w->leaders[shard] = p;
-        w->has_leaders = true;
-    } else {
-        w->leaders[shard] = &w->job->node;
-        free(p);
-    }
-}
-
 bool request_window_send(struct request_window *w, uint32_t shard, size_t count,
                          const struct slice *words)
 {
     /* An older leader refuses a repeated step. */
-    if (shard < LIMIT_SHARDS && w->leaders[shard] == NULL && words[count - 1].len >= DIRECT_BYTES &&
+    if (shard < LIMIT_SHARDS && !w->has_tried[shard] && words[count - 1].len >= DIRECT_BYTES &&
         w->job->protocol >= PROTOCOL_ROW_BATCHES && !w->avoids_leaders) {
         if (!await(w, 0, 0))
             return false;
+        w->has_tried[shard] = true;
         if (!w->avoids_leaders)
-            try_leader(w, shard);
+            w->leaders[shard] = job_open_leader(w->job, w->database, shard, DIRECT_TIMEOUT_MS);
+        w->has_leaders |= w->leaders[shard] != NULL;
     }
     struct window_request *r = request_at(w, w->end);
 

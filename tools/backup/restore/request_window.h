@@ -17,8 +17,8 @@ struct request_window {
     bool refused; /* a request got an error reply, which is in job->error. Nothing more is sent. */
 
     /* Private. */
-    struct pipeline *leaders[LIMIT_SHARDS + 1]; /* NULL: not tried; job->node: not reachable */
-    bool has_leaders, avoids_leaders;
+    struct pipeline *leaders[LIMIT_SHARDS + 1]; /* NULL: job->node takes the requests */
+    bool has_tried[LIMIT_SHARDS], has_leaders, avoids_leaders;
     uint64_t first, end, bytes;
     struct window_request {
         struct pipeline *pipeline;

@@ -137,17 +137,20 @@ struct deleter {
     bool must_check;
 };
 
-static bool await_delete(struct deleter *d)
+/* Read all replies, or else enough to make room. */
+static bool await_deletes(struct deleter *d, bool all)
 {
     const struct reply *reply;
 
-    if (!job_read(d->job, &d->node, &reply))
-        return false;
-    if (reply->type == REPLY_ERROR)
-        memcpy(d->error, d->job->error, sizeof d->error);
-    else
-        d->job->progress.keys++;
-    progress_show(&d->job->progress);
+    while (all ? d->node.pending > 0 : pipeline_full(&d->node)) {
+        if (!job_read(d->job, &d->node, &reply))
+            return false;
+        if (reply->type == REPLY_ERROR)
+            memcpy(d->error, d->job->error, sizeof d->error);
+        else
+            d->job->progress.keys++;
+        progress_show(&d->job->progress);
+    }
     return true;
 }
 
@@ -161,14 +164,6 @@ static bool predates_restore(const struct job *job, const struct object *object)
     return false;
 }
 
-static bool await_deletes(struct deleter *d)
-{
-    while (d->node.pending > 0)
-        if (!await_delete(d))
-            return false;
-    return true;
-}
-
 /* Send the batch, queue a delete for each key that it does not confirm, and begin the next one. */
 static bool delete_batch(struct deleter *d)
 {
@@ -178,7 +173,7 @@ static bool delete_batch(struct deleter *d)
 
     if (restore_batch_rows(&d->batch) == 0)
         return true;
-    if (!await_deletes(d))
+    if (!await_deletes(d, true))
         return false;
     if (!restore_batch_send(&d->batch, &d->node, &rows))
         return job_fail(d->job, "out of memory");
@@ -208,9 +203,8 @@ static bool delete_key(void *arg, const struct object *object)
         return restore_batch_add(&d->batch, object->key, none) ||
                (delete_batch(d) && (restore_batch_add(&d->batch, object->key, none) ||
                                     job_fail(d->job, "out of memory")));
-    while (pipeline_full(&d->node))
-        if (!await_delete(d))
-            return false;
+    if (!await_deletes(d, false))
+        return false;
     begin_command(&d->node, "DEL", object->key, 0);
     return true;
 }
@@ -226,7 +220,7 @@ bool restore_objects_delete(struct job *job)
     for (bool first = true; ok; first = false) {
         d.error[0] = '\0';
         d.must_check = false;
-        ok = key_scan_all(job, delete_key, &d) && delete_batch(&d) && await_deletes(&d);
+        ok = key_scan_all(job, delete_key, &d) && delete_batch(&d) && await_deletes(&d, true);
         if (!ok || (d.error[0] == '\0' && !d.must_check))
             break;
         if (d.error[0] == '\0' && first)

@@ -63,8 +63,7 @@ static bool add_status(struct job *job, uint32_t database, uint32_t shard,
     status->keys += reply_at(reply, 0)->number;
     status->shard[shard] = (struct restore_shard_status){
         reply_at(reply, 2)->number, (enum data_restore_phase)reply_at(reply, 3)->number};
-    /* A release without shards does not send their number. */
-    *answered = reply->number < 5 || reply_at(reply, 4)->number == status->shards;
+    *answered = reply_at(reply, 4)->number == status->shards;
     if (!*answered)
         snprintf(job->error, sizeof job->error,
                  "TRYAGAIN shard %u and this node disagree on the number of shards", shard);

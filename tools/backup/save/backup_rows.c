@@ -352,14 +352,6 @@ static bool read_round(struct copy *c, bool last)
     return take_all_pages(c);
 }
 
-static void close_link(struct copy *c, uint32_t index)
-{
-    if (c->links[index] != NULL)
-        pipeline_close(c->links[index]);
-    free(c->links[index]);
-    c->links[index] = NULL;
-}
-
 /* Each attempt at a shard tries this once, and only if it needs more than one page. */
 static void connect_to_leaders(struct copy *c)
 {
@@ -370,16 +362,9 @@ static void connect_to_leaders(struct copy *c)
         if (s->complete || s->has_sought_leader)
             continue;
         s->has_sought_leader = true;
-        close_link(c, i);
-        struct pipeline *link = malloc(sizeof *link);
-
-        if (link == NULL || !job_open_leader(c->job, c->database, i, link)) {
-            free(link);
-            continue;
-        }
-        link->client.timeout_ms = LINK_TIMEOUT_MS;
-        s->link = c->links[i] = link;
-        c->has_links = true;
+        job_close_leader(&c->links[i]);
+        s->link = c->links[i] = job_open_leader(c->job, c->database, i, LINK_TIMEOUT_MS);
+        c->has_links |= s->link != NULL;
     }
 }
 
@@ -536,7 +521,7 @@ static enum outcome try_database(struct job *job, uint32_t database, struct back
     if (outcome != COPIED)
         job->progress.keys = c.keys_before;
     for (uint32_t i = 0; i < LINKS_MOST; i++)
-        close_link(&c, i);
+        job_close_leader(&c.links[i]);
     free(c.shards);
     return outcome;
 }

@@ -208,12 +208,5 @@ int local_shard_serve(void *shard, struct slice *commands, struct buf *replies)
         return rc;
     execute(s, (uint32_t)(buf_len(&s->words) / sizeof(struct slice)),
             (const struct slice *)buf_head(&s->words));
-    size_t len = resp_len(&s->reply);
-    uint8_t *room = buf_reserve(replies, len);
-
-    if (room == NULL || s->reply.failed)
-        return -ERR_NOMEM;
-    resp_read(&s->reply, room, len);
-    buf_filled(replies, len);
-    return 0;
+    return pipeline_move_reply(&s->reply, replies);
 }

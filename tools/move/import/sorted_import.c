@@ -75,18 +75,6 @@ static int execute(struct sorted_import *s, size_t count, const struct slice *wo
     return 0;
 }
 
-static int move_reply(struct resp_out *reply, struct buf *to)
-{
-    size_t len = resp_len(reply);
-    uint8_t *room = buf_reserve(to, len + 1);
-
-    if (room == NULL || reply->failed)
-        return -ERR_NOMEM;
-    resp_read(reply, room, len);
-    buf_filled(to, len);
-    return 0;
-}
-
 static int serve(void *import, struct slice *commands, struct buf *replies)
 {
     struct sorted_import *s = import;
@@ -95,8 +83,8 @@ static int serve(void *import, struct slice *commands, struct buf *replies)
     if (rc == 0)
         rc = execute(s, buf_len(&s->words) / sizeof(struct slice),
                      (const struct slice *)buf_head(&s->words));
-    rc = rc != 0 ? rc : move_reply(&s->reply, replies);
-    rc = rc != 0 || s->in_transaction ? rc : move_reply(&s->results, replies);
+    rc = rc != 0 ? rc : pipeline_move_reply(&s->reply, replies);
+    rc = rc != 0 || s->in_transaction ? rc : pipeline_move_reply(&s->results, replies);
     proceed(s, false);
     s->error = s->copy->stop[0] == 0 ? rc : s->error;
     return rc;
