@@ -177,6 +177,7 @@ static bool run_pass(struct chain_copy *c)
                                         : copy_database(c, &changes);
 
     if (!ok || !storage_ok(c, pack_end_database(job->archive.packs))) {
+        pack_await(job->archive.packs);
         job->archive.count = first;
         buf_free(&changes.next_position);
         return false;

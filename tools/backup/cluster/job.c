@@ -103,13 +103,12 @@ bool job_hurries(const struct job *job)
     return job->throttle.per_second == 0 || job->throttle.per_second >= HIGH_RATE;
 }
 
-/* Compressed rows cost a node little time, and each batch of them may carry a dictionary. So their pages are larger. */
+/* A round trip to a busy node takes longer than the work on a small page. Compressed rows cost it little time, so their pages hold more. */
 size_t job_page_bytes(const struct job *job, uint64_t plain_bytes, uint64_t batch_bytes)
 {
-    double ratio = job_hurries(job) ? (double)plain_bytes / (double)max_u64(batch_bytes, 1) : 1;
-
-    return clamp_u64((uint64_t)(ratio * ratio * 16) * (JOB_PAGE_BYTES / 16), JOB_PAGE_BYTES,
-                     JOB_PAGE_MOST);
+    return job_hurries(job) ? clamp_u64(plain_bytes * ROW_BATCH_BYTES / max_u64(batch_bytes, 1),
+                                        ROW_BATCH_BYTES, JOB_PAGE_MOST)
+                            : JOB_PAGE_BYTES;
 }
 
 bool job_unexpected_reply(struct job *job)

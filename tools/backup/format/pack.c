@@ -16,6 +16,9 @@
 #define SHARED_BYTES   ((size_t)256 << 10) /* of one database in pack 0 */
 #define BUFFERED_BYTES ((size_t)256 << 20) /* of all files that are being written */
 
+/* After so many frames in a row that hardly shrink, only a few are compressed. */
+enum { FAILURES = 2, RETRY_EVERY = 16 };
+
 /* How many files all threads are writing that have filled a frame. */
 static _Atomic uint32_t large_streams;
 
@@ -52,6 +55,7 @@ bool pack_add_extent(struct pack_extents *extents, struct pack_extent extent)
 
 void pack_set_free(struct pack_set *set)
 {
+    ASSERT(!set->upload.is_running);
     free(set->extents.items);
     buf_free(&set->shared);
     buf_free(&set->overflow);
@@ -78,7 +82,7 @@ uint64_t pack_stored_bytes(const struct pack_set *set, const struct pack_locatio
 
 /* Frames. */
 
-bool pack_compress(struct slice plain, struct buf *frames)
+bool pack_compress(struct slice plain, bool compresses, struct buf *frames)
 {
     while (plain.len > 0) {
         size_t len = min_u64(plain.len, FRAME_BYTES);
@@ -86,7 +90,8 @@ bool pack_compress(struct slice plain, struct buf *frames)
 
         if (head == NULL)
             return false;
-        size_t stored = compress_encode(slice_of(plain.data, len), head + FRAME_HEAD, len - 1);
+        size_t stored =
+            compresses ? compress_encode(slice_of(plain.data, len), head + FRAME_HEAD, len - 1) : 0;
 
         if (stored == 0) {
             memcpy(head + FRAME_HEAD, plain.data, len);
@@ -123,19 +128,59 @@ bool pack_decompress(struct buf *frames, struct buf *plain)
 
 /* Writing. */
 
+static void *upload(void *arg)
+{
+    struct pack_set *set = arg;
+    struct pack_upload *u = &set->upload;
+
+    u->ok = storage_put_unique(&u->storage, PACK_FOLDER, u->name, buf_slice(&u->content));
+    set->stored += u->ok;
+    return NULL;
+}
+
+static bool join_upload(struct pack_set *set)
+{
+    struct pack_upload *u = &set->upload;
+
+    if (!u->is_running)
+        return true;
+    pthread_join(u->thread, NULL);
+    u->is_running = false;
+    set->storage->answered_us = u->storage.answered_us;
+    if (!u->ok)
+        memcpy(set->storage->why, u->storage.why, sizeof u->storage.why);
+    return u->ok;
+}
+
+bool pack_await(struct pack_set *set)
+{
+    bool ok = join_upload(set);
+
+    buf_free(&set->upload.content);
+    return ok;
+}
+
+/* It takes the content, and leaves the empty buffer of the last pack. */
 static bool put_pack(struct pack_set *set, uint64_t pack, struct buf *content)
 {
-    char name[STORAGE_NAME];
+    struct pack_upload *u = &set->upload;
 
+    if (!join_upload(set))
+        return false;
     if (set->cancelled)
         return storage_fail(set->storage, "", "", "an unfinished copy is no longer needed");
-    name_pack(set->point, set->id, pack, name);
-    set->storage->guards_uploads = set->is_unattended && set->stored > 0;
-    bool ok = storage_put_unique(set->storage, PACK_FOLDER, name, buf_slice(content));
+    struct buf spare = u->content;
 
-    set->stored += ok;
+    *u = (struct pack_upload){.storage = *set->storage, .content = *content};
+    *content = spare;
     buf_clear(content);
-    return ok;
+    name_pack(set->point, set->id, pack, u->name);
+    u->storage.guards_uploads = set->is_unattended && set->stored > 0;
+    int error = pthread_create(&u->thread, NULL, upload, set);
+
+    u->is_running = error == 0;
+    return error == 0 ||
+           storage_fail(set->storage, "", "", "cannot start a thread: %s", strerror(error));
 }
 
 /* For a pack of several files. Their extents learn its size only now. */
@@ -166,8 +211,12 @@ static struct pack_extent extent_of(const struct pack_set *set, const struct pac
 
 static bool end_frame(struct pack_set *set, struct pack_stream *s)
 {
-    bool ok = pack_compress(buf_slice(&s->plain), &s->frames);
+    size_t before = buf_len(&s->frames);
+    bool tries = ++s->failures <= FAILURES || s->failures % RETRY_EVERY == 0;
+    bool ok = pack_compress(buf_slice(&s->plain), tries, &s->frames);
 
+    if (buf_len(&s->frames) - before < FRAME_BYTES - FRAME_BYTES / 8)
+        s->failures = 0;
     buf_clear(&s->plain);
     return ok || out_of_memory(set);
 }
@@ -235,7 +284,7 @@ bool pack_end_file(struct pack_set *set, struct pack_stream *s, struct pack_loca
 
 bool pack_end_database(struct pack_set *set)
 {
-    return seal_pack(set, set->overflow_pack, &set->overflow);
+    return seal_pack(set, set->overflow_pack, &set->overflow) && pack_await(set);
 }
 
 bool pack_adopt(struct pack_set *set, const struct pack_set *from, struct pack_location *location)
@@ -264,7 +313,7 @@ bool pack_adopt(struct pack_set *set, const struct pack_set *from, struct pack_l
 
 bool pack_end_point(struct pack_set *set)
 {
-    return seal_pack(set, 0, &set->shared);
+    return seal_pack(set, 0, &set->shared) && pack_await(set);
 }
 
 /* Reading. */

@@ -8,6 +8,8 @@
 
 #include "tools/backup/format/storage.h"
 
+#include <pthread.h>
+
 #define PACK_FOLDER "packs"
 
 struct pack_extent {
@@ -44,6 +46,15 @@ struct pack_set {
     uint64_t overflow_pack;
     _Atomic uint64_t stored; /* packs */
     _Atomic bool cancelled;  /* by another thread: the next upload fails */
+
+    /* A thread stores one pack while the next is filled. */
+    struct pack_upload {
+        pthread_t thread;
+        bool is_running, ok;
+        struct storage storage;
+        char name[STORAGE_NAME];
+        struct buf content;
+    } upload;
 };
 
 /* One data file. All zero is the start. */
@@ -51,6 +62,7 @@ struct pack_stream {
     struct buf plain, frames;
     struct pack_extents written;
     bool is_large;      /* it has filled a frame */
+    unsigned failures;  /* frames since the last that has shrunk by an eighth */
     size_t next_extent; /* to read */
 };
 
@@ -62,6 +74,9 @@ void pack_stream_free(struct pack_stream *s);
 bool pack_write(struct pack_set *set, struct pack_stream *s, uint32_t part, uint32_t parts,
                 struct slice bytes);
 bool pack_end_file(struct pack_set *set, struct pack_stream *s, struct pack_location *location);
+
+/* Wait for the last pack of pack_write(). pack_end_database() does too. */
+bool pack_await(struct pack_set *set);
 
 /* Databases get new bases at different times, so they share no large pack. */
 bool pack_end_database(struct pack_set *set);
@@ -88,7 +103,7 @@ uint64_t pack_point_of(const char *name);
 uint64_t pack_set_id_of(const char *name);
 
 /* Append the frames for these bytes. False without memory. */
-bool pack_compress(struct slice plain, struct buf *frames);
+bool pack_compress(struct slice plain, bool compresses, struct buf *frames);
 
 /* Remove the first frame, and append its bytes. False if it is malformed, or without memory. */
 bool pack_decompress(struct buf *frames, struct buf *plain);

@@ -173,7 +173,6 @@ static bool put(struct storage *s, const char *folder, const char *name, struct 
 {
     char path[PATH_MAX];
 
-    s->puts++;
     if (s->remote == NULL) {
         static pthread_mutex_t unfinished = PTHREAD_MUTEX_INITIALIZER;
 

@@ -15,7 +15,6 @@ struct storage_lock;
 struct storage {
     const char *path;
     const char *remote; /* REMOTE:PATH, or NULL for a local directory */
-    uint64_t puts;      /* attempted */
     bool unreachable;   /* a read has failed, and that says nothing about the file */
     char why[STORAGE_WHY];
 

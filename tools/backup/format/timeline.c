@@ -74,7 +74,7 @@ static bool write_file(struct storage *s, uint64_t number, const char *suffix, s
 
     memcpy(header, magic, sizeof magic);
     store_le32(header + CHECKED_FROM, format_of(plain));
-    bool ok = buf_append(&bytes, header, sizeof header) == 0 && pack_compress(plain, &bytes);
+    bool ok = buf_append(&bytes, header, sizeof header) == 0 && pack_compress(plain, true, &bytes);
 
     if (ok) {
         /* The seed exposes a file that was renamed. */
