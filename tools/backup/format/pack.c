@@ -59,6 +59,7 @@ void pack_set_free(struct pack_set *set)
     free(set->extents.items);
     buf_free(&set->shared);
     buf_free(&set->overflow);
+    buf_free(&set->upload.content);
     *set = (struct pack_set){0};
 }
 

@@ -19,6 +19,7 @@
 #include <unistd.h>
 
 #define REMOTE_PREFIX "rclone:"
+#define STEP_BYTES    ((size_t)2 << 20)
 #define UNFINISHED    ".unfinished" /* the threads of the one writer take turns */
 #define ROOT_MOST     (PATH_MAX - 2 * STORAGE_NAME)
 #define BATCH_FILES   1000
@@ -146,6 +147,18 @@ bool storage_create(struct storage *s)
            storage_fail(s, "", "", "cannot create the directory: %s", strerror(error));
 }
 
+/* A node on the same disk would wait behind one large sync. So each step waits for the one before, which may report its failure. */
+static int write_in_steps(int fd, struct slice bytes)
+{
+    for (struct slice step;
+         bytes.len > 0 && slice_take(&bytes, min_u64(bytes.len, STEP_BYTES), &step);)
+        if (paths_write_all(fd, step) != 0 ||
+            (sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) != 0 &&
+             errno != ENOSYS && errno != EINVAL && errno != ESPIPE))
+            return errno;
+    return 0;
+}
+
 static int put_local(const char *root, const char *folder, const char *name, struct slice bytes)
 {
     char directory[PATH_MAX], unfinished[PATH_MAX], path[PATH_MAX];
@@ -159,7 +172,7 @@ static int put_local(const char *root, const char *folder, const char *name, str
 
     if (fd < 0)
         return errno;
-    if (paths_write_all(fd, bytes) != 0 || fdatasync(fd) != 0 ||
+    if (write_in_steps(fd, bytes) != 0 || fdatasync(fd) != 0 ||
         rename(unfinished, join(root, folder, name, path)) != 0) {
         error = errno;
         unlink(unfinished);
