@@ -1,11 +1,15 @@
 #!/usr/bin/env python3
 """A backup moves and stores values compressed, fetches each once, and still has what only some replicas hold."""
+import contextlib
 import glob
 import os
+import pty
 import random
+import re
+import subprocess
 
 from lib import Cluster, case, equal, eventually, finish
-from lib_backup import call, path, run, same, tool, write
+from lib_backup import call, command_line, path, run, same, tool, write
 from lib_runs import run_bytes
 
 NODES = (1, 2, 3)
@@ -55,6 +59,25 @@ def each_value_travels_once_and_compressed() -> None:
     tool(cluster.port(1), "backup", path("whole"))
     assert sum(map(os.path.getsize, glob.glob(path("whole/db*")))) < size / 4
     restore_and_compare("whole")
+
+
+@case
+def the_progress_of_a_restore_follows_its_keys() -> None:
+    """The rate makes it last for some frames of the bar. The files are far smaller than the values."""
+    for database, rate in (("0", "8mb"), ("1", "1mb")):
+        master, terminal = pty.openpty()
+        line = command_line(target.port(1), "restore", "--replace", "--db", database, "--rate", rate, path("whole"))
+        shown = b""
+        with subprocess.Popen(line, stdout=terminal, stderr=terminal, env={**os.environ, "TERM": "xterm"}) as process:
+            os.close(terminal)
+            with contextlib.suppress(OSError):  # EIO: the tool has exited
+                while chunk := os.read(master, 4096):
+                    shown += chunk
+        os.close(master)
+        frames = [(int(percent), 100 * int(keys.replace(b",", b"")) / len(ALL))
+                  for percent, keys in re.findall(rb"\rrestore \[[#.]+\] (\d+)%, ([\d,]+) keys", shown)]
+        assert process.returncode == 0 and any(0 < keys < 100 for _, keys in frames), shown
+        assert all(abs(percent - keys) <= 25 for percent, keys in frames), frames
 
 
 @case

@@ -504,9 +504,13 @@ static bool end_block(struct loader *l, struct lane *lane)
         lane->failing_since_us = job->failing_since_us;
         return check_marker(l, lane) && send_records(l, lane);
     }
+    uint64_t share = lane->unsent.len == 0 ? lane->file_bytes
+                                           : lane->file_bytes * lane->records.len /
+                                                 (lane->records.len + lane->unsent.len);
+
     job->progress.keys += lane->keys;
-    job->progress.done = job->progress.bytes += lane->file_bytes;
-    lane->file_bytes = 0;
+    job->progress.done = job->progress.bytes += share;
+    lane->file_bytes -= share;
     lane->failing_since_us = 0;
     job_advance(job, lane->records.len);
     return (lane->unsent.len > 0 ||
