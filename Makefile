@@ -253,8 +253,9 @@ $(foreach d,$(BODIES),$(eval $(call body_rule,$(d))))
 core_group_alone_LIB := $(call objects,$(filter-out $(patsubst %,core/linearizable/%/%,copy shard follower dispatch),$(call folder,base core)))
 core_large_alone_LIB := $(call objects,$(filter-out $(patsubst %,core/available/%/%,quorum handoff coord antientropy),$(call folder,base core)))
 
-# This one injects bugs, which only the simulator's objects have.
+# These inject bugs, which only the simulator's objects have.
 core_catalog_order_sim_LIB := $(patsubst %.c,$(BUILD)/obj-sim/%.o,$(call folder,core/catalog)) $(LIB)
+core_data_restore_LIB := $(patsubst %,$(BUILD)/obj-sim/core/linearizable/%.o,value/data_restore data/data_key data/data_sweep) $(LIB)
 
 # The tests of the client side replace the two protocols by fakes: see tests/unit/kit/fake_engine.h.
 FAKE_LDFLAGS := $(patsubst %,-Xlinker --wrap=%,$(shell sed -n 's/^WRAPS(\(.*\));$$/\1/p' tests/unit/kit/fake_engine.h))

@@ -12,6 +12,8 @@ enum planted_bug {
 #include "core/planted_catalog.def"
 #include "core/planted_datacenters.def"
 #include "core/planted_degraded.def"
+#include "core/planted_fill.def"
+#include "core/planted_filter.def"
 #include "core/planted_gossip.def"
 #include "core/planted_group.def"
 #include "core/planted_mergeable.def"

@@ -4,6 +4,7 @@
 #include "base/varint.h"
 #include "core/available/object/object_codec.h"
 #include "core/available/object/object_pack.h"
+#include "core/planted.h"
 
 enum {
     CHECKSUM = 8,
@@ -83,10 +84,12 @@ bool backup_filter_has(const struct backup_filter *f, const struct stored_value 
 
     /* Keys with one position share a row. */
     if (start.len < OBJECT_HEAD ||
-        (!is_packed && load_le32(start.data + LENGTH_AT) != row->plain_len))
+        (!is_packed && load_le32(start.data + LENGTH_AT) != row->plain_len &&
+         !COORD_BUG(FILTER_HIDES_SHARED_ROW)))
         return false;
     uint64_t checksum = load_le64(start.data + (is_packed ? 1 : OBJECT_CHECKSUM_AT));
     size_t slot = find_slot(f, checksum);
 
-    return f->slots[slot] != 0 && checksum_in(f, slot) == checksum;
+    return f->slots[slot] != 0 &&
+           (checksum_in(f, slot) == checksum || COORD_BUG(FILTER_TRUSTS_SLOT));
 }

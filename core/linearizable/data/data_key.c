@@ -486,7 +486,8 @@ void data_key_flush(struct data_txn *txn)
     data_split_discard_copy(txn);
     state->flushed_revision = state->revision;
     /* Each epoch takes a revision. A restore or an import has used the next epoch. */
-    for (uint64_t i = 0; i <= (state->loading || state->filling); i++) {
+    for (uint64_t i = 0;
+         i <= (state->loading || (state->filling && !COORD_BUG(FILL_FLUSH_OPENS_ROWS))); i++) {
         data_txn_start_command(txn);
         data_txn_revision(txn);
         state->epoch++;

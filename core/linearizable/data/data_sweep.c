@@ -291,7 +291,8 @@ static bool delete_abandoned(struct reclaim *r)
     struct data_txn *txn = r->txn;
     struct data_row_key from, end;
 
-    if (txn->state.filling != DATA_FILL_ABANDONED && (!txn->state.filling || txn->state.keys == 0))
+    if (txn->state.filling != DATA_FILL_ABANDONED &&
+        (!txn->state.filling || txn->state.keys == 0 || COORD_BUG(FILL_ROWS_STAY)))
         return true;
     data_row_table(&from, data_staged_epoch(txn), 0);
     data_row_table(&end, data_staged_epoch(txn) + 1, 0);

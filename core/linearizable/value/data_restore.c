@@ -22,6 +22,7 @@
 #include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/data/data_stage.h"
 #include "core/linearizable/stream/stream.h"
+#include "core/planted.h"
 
 #define SCRIPT_NAME_BYTES 40
 #define GENERATION_MAX    ((uint64_t)1 << 62)
@@ -659,7 +660,7 @@ static void commit(struct data_txn *txn, struct restore *r, const int64_t n[4],
 {
     struct data_state loading = txn->state;
 
-    if (loading.filling && data_shard_use_all_here(txn) &&
+    if (loading.filling && !COORD_BUG(FILL_IGNORES_TOKEN) && data_shard_use_all_here(txn) &&
         (uint64_t)n[3] != (data_state_is_importing(&loading) ? loading.config.import.token : 0))
         refuse(txn, "ERR the import has ended, or another one has begun");
     if ((uint64_t)n[2] != r->keys)
@@ -714,7 +715,8 @@ static bool is_current(const struct data_txn *txn, int64_t token)
 
 static bool take_step(struct data_txn *txn, struct restore *r, const int64_t n[4])
 {
-    if (txn->state.filling && !require_fillable(txn, r->fill_seed, r->fill_bits))
+    if (txn->state.filling && !COORD_BUG(FILL_REPLACES_KEYS) &&
+        !require_fillable(txn, r->fill_seed, r->fill_bits))
         return false;
     if (!is_current(txn, n[0]))
         refuse(txn,

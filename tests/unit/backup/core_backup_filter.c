@@ -1,5 +1,6 @@
 /* Which objects a replica leaves out of a page (core/available/object/backup_filter.h). */
-#include "core/available/object/backup_filter.h"
+#define CLOCKWISE_PLANTED_BUGS
+#include "core/available/object/backup_filter.c" // NOLINT(bugprone-suspicious-include)
 
 #include "core/available/object/object_backup.h"
 #include "core/available/object/object_pack.h"
@@ -8,6 +9,8 @@
 #include <stdarg.h>
 
 #include <cmocka.h>
+
+int sim_bug;
 
 static struct backup_filter filter;
 static struct object object;
@@ -81,12 +84,42 @@ static void a_page_stops_at_the_end_if_there_is_one(void **state)
     assert_true(backup_filter_ends_before(&filter, &(struct position){{9}}));
 }
 
+/* The checksums crowd into few slots, so that every probe meets others. */
+static const char *find_violation(void)
+{
+    assert_int_equal(backup_filter_begin(&argument, 1000, NULL), 0);
+    uint64_t other = load_le64(make_object(2).data + OBJECT_CHECKSUM_AT);
+
+    for (uint64_t i = 1; i <= 2 * PROBES; i++)
+        assert_int_equal(buf_append_le64(&argument, other + i * SLOTS), 0);
+    assert_true(backup_filter_open(&filter, buf_slice(&argument)));
+    if (has(make_object(2)))
+        return "a version is left out that the tool lacks";
+    name_odd_versions(1, NULL);
+    make_object(1);
+    add_object(2);
+    return has(buf_slice(&bytes)) ? "a key is left out that shares its position" : "";
+}
+
+static void only_an_injected_bug_leaves_out_too_much(void **state)
+{
+    (void)state;
+#define X(name, description, message)                                                              \
+    sim_bug = BUG_##name;                                                                          \
+    assert_string_equal(find_violation(), message);
+#include "core/planted_filter.def"
+#undef X
+    sim_bug = BUG_NONE;
+    assert_string_equal(find_violation(), "");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(no_other_version_is_left_out),
         cmocka_unit_test(a_packed_row_is_recognized_and_a_shared_one_is_sent),
         cmocka_unit_test(a_page_stops_at_the_end_if_there_is_one),
+        cmocka_unit_test(only_an_injected_bug_leaves_out_too_much),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,15 +1,20 @@
 /* Loading the rows of a backup into a linearizable database (core/linearizable/value/data_restore.h). */
+#define CLOCKWISE_PLANTED_BUGS
 #include "core/linearizable/value/data_restore.h"
 
 #include "base/compress.h"
 #include "base/number.h"
+#include "base/rand.h"
 #include "base/row_batch.h"
 #include "core/linearizable/data/data_shard.h"
+#include "core/planted.h"
 #include "tests/unit/kit/data_test_kit.h"
 
 #include <stdlib.h>
 
 #define KEYS 6
+
+int sim_bug;
 
 static struct buf records;
 static int64_t seed, token, step, keys;
@@ -528,6 +533,78 @@ static void a_key_or_a_flush_ends_a_fill_and_its_rows_never_appear(void **state)
     }
 }
 
+enum fill_event { FILL, COMMIT, COMMIT_LATE, SET, DELETE, FLUSH, SWEEP, FILL_EVENTS };
+
+struct fill_model {
+    bool has_own_key, has_imported;
+};
+
+/* A step that fails takes no number. */
+static bool commit_as(int64_t import)
+{
+    bool ok = restore("commit", 4, (int64_t[]){token, step, keys, import}, NULL)[0] == ':';
+
+    step += ok;
+    return ok;
+}
+
+static const char *play_event(struct fill_model *m, enum fill_event event)
+{
+    const char *text;
+
+    if (event == FILL && (text = restore("fill", 2, (int64_t[]){7, seed}, NULL))[0] == ':') {
+        token = strtoll(text + 1, NULL, 10);
+        step = 0;
+        assert_true(load(all_records()));
+    }
+    if (event == COMMIT_LATE && commit_as(5))
+        return "a run that has ended has committed";
+    if (event == SET || event == DELETE || event == FLUSH) {
+        run("%s", event == SET ? "SET own 1" : event == DELETE ? "DEL own" : "FLUSHDB");
+        m->has_own_key = event == SET;
+    }
+    m->has_imported = (event == COMMIT && commit_as(0)) || (m->has_imported && event != FLUSH);
+    if (strcmp(run("EXISTS own"), m->has_own_key ? ":1\r\n" : ":0\r\n") != 0)
+        return "a client's key is lost";
+    if (strcmp(run("EXISTS list"), m->has_imported ? ":1\r\n" : ":0\r\n") != 0)
+        return m->has_imported ? "an imported key is lost" : "staged keys appear without a commit";
+    if (event != SWEEP)
+        return NULL;
+    reclaim_all();
+    return m->has_own_key && rows_in(DATA_TABLE_HEAD) != 1 + (m->has_imported ? KEYS : 0)
+               ? "staged rows stay beside live keys"
+               : NULL;
+}
+
+/* Random orders of an import's steps and of clients' writes. */
+static const char *find_violation(void **state)
+{
+    const char *violation = NULL;
+
+    for (uint64_t run_seed = 1; run_seed <= 30 && violation == NULL; run_seed++) {
+        struct fill_model model = {0};
+        struct rand rand;
+
+        assert_int_equal(tear_down_backup(state) + set_up_backup(state), 0);
+        begin_fill();
+        rand_seed(&rand, run_seed);
+        for (int i = 0; i < 40 && violation == NULL; i++)
+            violation = play_event(&model, (enum fill_event)rand_below(&rand, FILL_EVENTS));
+    }
+    return violation != NULL ? violation : "";
+}
+
+static void only_an_injected_bug_lets_a_fill_disturb_clients(void **state)
+{
+#define X(name, description, message)                                                              \
+    sim_bug = BUG_##name;                                                                          \
+    assert_string_equal(find_violation(state), message);
+#include "core/planted_fill.def"
+#undef X
+    sim_bug = BUG_NONE;
+    assert_string_equal(find_violation(state), "");
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up_backup, tear_down_backup)
 
 int main(void)
@@ -549,6 +626,7 @@ int main(void)
         TEST(a_forged_batch_stores_no_row),
         TEST(a_fill_serves_an_empty_database_until_its_commit),
         TEST(a_key_or_a_flush_ends_a_fill_and_its_rows_never_appear),
+        TEST(only_an_injected_bug_lets_a_fill_disturb_clients),
         TEST(the_check_of_large_collections_looks_up_no_member),
     };
     int failed = cmocka_run_group_tests(tests, NULL, NULL);
