@@ -126,7 +126,8 @@ bool compaction_collect(struct compaction *c, const struct compaction_conf *conf
     /* A job pays for one second at most. */
     c->next_us = token_bucket_take(&c->bandwidth, min_u64(job->copied, conf->rate), conf->rate,
                                    c->running ? CREDIT_US : 0, now_us);
-    c->next_us = max_u64(c->next_us, copy_throttle_charge(&c->throttle, job->copied, now_us));
+    c->next_us =
+        max_u64(c->next_us, copy_throttle_charge_yielding(&c->throttle, job->copied, now_us));
     c->running = job->status == -ERR_AGAIN;
     if (job->status == 0 && !job->cancel) {
         stats->done++;

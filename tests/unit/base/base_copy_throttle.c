@@ -59,12 +59,29 @@ static void small_messages_wait_only_when_they_add_up(void **state)
     assert_true(copy_throttle_charge(&t, 1, SECOND_US) > SECOND_US);
 }
 
+static void a_compaction_yields_only_while_another_copy_runs(void **state)
+{
+    const uint64_t later_us = SECOND_US + COPY_THROTTLE_MAX_WAIT_US;
+    struct copy_throttle compaction = {0}, backup = {0};
+
+    (void)state;
+    budget = (struct copy_budget){0};
+    copy_throttle_attach(&budget);
+    for (int i = 0; i < 2; i++)
+        assert_int_equal(copy_throttle_charge_yielding(&compaction, MIB, SECOND_US), 0);
+    assert_int_equal(copy_throttle_charge(&backup, MIB, SECOND_US), 0);
+    assert_int_equal(copy_throttle_charge_yielding(&compaction, MIB, SECOND_US),
+                     SECOND_US + SECOND_US / (COPY_THROTTLE_YIELDING_RATE / MIB));
+    assert_int_equal(copy_throttle_charge_yielding(&compaction, MIB, later_us), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(copies_get_equal_shares_of_the_rate),
         cmocka_unit_test(no_rate_stops_a_copy),
         cmocka_unit_test(small_messages_wait_only_when_they_add_up),
+        cmocka_unit_test(a_compaction_yields_only_while_another_copy_runs),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
