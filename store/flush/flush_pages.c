@@ -5,7 +5,7 @@
 #include "base/number.h"
 #include "store/vnode/vnode_pages.h"
 
-enum { YIELD_ROWS = 32, SHORT_BRANCH_BYTES = 2048 };
+enum { YIELD_ROWS = 32, USUAL_PAGE_BYTES = 2048 };
 
 /* A comparison of the entries themselves would miss the CPU's cache. */
 struct sorted_page {
@@ -30,10 +30,11 @@ int flush_pages_begin(struct flush *f)
     return err != 0 ? err : flush_begin(f);
 }
 
-/* Branches are half of the pages that are written, but few of those that stay. A short one is mostly hashes. */
-static bool is_worth_compressing(const struct buffered_page *e)
+/* Each lookup of a member would decompress its leaf. A page beyond the usual size is mostly one long member, which is worth that. */
+void flush_pages_add(struct flush *f, struct slice key, struct slice page)
 {
-    return !page_key_is_branch(e->key) || e->len > SHORT_BRANCH_BYTES;
+    (page.len > USUAL_PAGE_BYTES ? runs_put : runs_put_plain)(f->txn.batch, LMDB_COLLECTIONS, key,
+                                                              page);
 }
 
 /* Write entries from *at on in one transaction, and advance *at. */
@@ -54,10 +55,8 @@ static int write_batch(struct flush *f, const struct sorted_page *entries, uint3
             cpu_give_way();
         if (e->page == NULL)
             runs_delete(f->txn.batch, LMDB_COLLECTIONS, key);
-        else if (is_worth_compressing(e))
-            runs_put(f->txn.batch, LMDB_COLLECTIONS, key, slice_of(e->page, e->len));
         else
-            runs_put_plain(f->txn.batch, LMDB_COLLECTIONS, key, slice_of(e->page, e->len));
+            flush_pages_add(f, key, slice_of(e->page, e->len));
         f->bytes += e->len;
     }
     f->early = true;

@@ -20,10 +20,4 @@ static inline int page_key_compare(const uint8_t a[PAGE_KEY], const uint8_t b[PA
     return slice_compare_short(slice_of(a, PAGE_KEY), slice_of(b, PAGE_KEY));
 }
 
-/* The first byte of an ID holds the page's level (core/available/pages/page.h). */
-static inline bool page_key_is_branch(const uint8_t key[PAGE_KEY])
-{
-    return (key[POSITION_BYTES] & 0x3f) != 0;
-}
-
 #endif

@@ -246,6 +246,19 @@ static void pages_count_only_as_bytes(void **state)
     assert_int_equal(try_set(11, false), 0);
 }
 
+static void only_long_pages_are_compressed(void **state)
+{
+    (void)state;
+    for (int is_long = 0; is_long < 2; is_long++) {
+        for (uint32_t n = 0; n < PAGES; n += 2)
+            if ((content_of(n).len > 2048) == is_long)
+                set_range(n, n + 1, true);
+        kit_flush(s);
+        assert_int_equal(vnode_state().saved_bytes > 0, is_long);
+        check_all();
+    }
+}
+
 static void a_removed_page_leaves_memory_and_never_reaches_the_file(void **state)
 {
     (void)state;
@@ -568,6 +581,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(pages_agree_with_a_model),
         TEST(pages_count_only_as_bytes),
+        TEST(only_long_pages_are_compressed),
         TEST(a_removed_page_leaves_memory_and_never_reaches_the_file),
         TEST(removals_return_the_space),
         TEST(a_scan_pauses_among_removed_pages),
