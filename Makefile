@@ -25,7 +25,7 @@ PKG_CONFIG ?= pkg-config
 
 # CFLAGS, CPPFLAGS, LDFLAGS and LDLIBS belong to the user. The rules use the ALL_ variables, which add what the code needs.
 # WERROR=1 turns warnings into errors. It is off by default, because a newer compiler finds new warnings.
-# Unless the user sets CFLAGS, the folders that each request to a linearizable database passes through get HOT_CFLAGS too.
+# Unless the user sets CFLAGS, the folders that most requests pass through get HOT_CFLAGS too.
 # OPTIMIZE_HOT=1 asks for that in any case.
 # QUICK=1 builds in a third of the time, and the programs are slower. It has no effect once a full build has begun, which
 # FULL_MARK records. A full build replaces all objects that are older than that file.
@@ -34,6 +34,7 @@ IS_QUICK := $(and $(filter-out 0,$(QUICK)),$(FULL_MARK),$(if $(wildcard $(FULL_M
 OPTIMIZE_HOT := $(filter undefined,$(origin CFLAGS)$(SAN)$(IS_QUICK))
 HOT_CFLAGS := $(if $(OPTIMIZE_HOT),-O3 -fno-tree-vectorize -fomit-frame-pointer)
 HOT      := base core/catalog core/command $(addprefix core/linearizable/,data collection rows group dispatch) store/group store/lmdb store/runs \
+            $(addprefix core/available/,large object pages update) \
             $(addprefix core/linearizable/group/,link leader forwarder replica set) \
             $(addprefix workers/,available/order available/scan batch catalog client connection dispatch \
               linearizable/database linearizable/group resp services table)

@@ -248,6 +248,8 @@ void client_reply(struct sim *s, struct request *r, const struct coord_reply *re
     r->flags = reply->flags;
     r->reply_context = keep(reply->context);
     r->reply_object = keep(reply->object);
+    if (s->mergeable && !r->is_write && reply->status == 0 && reply->object.len > 0)
+        query_try(s, r);
     sim_after(s, client_latency(s), arrived, r, 0, 0);
 }
 

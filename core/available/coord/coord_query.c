@@ -186,6 +186,17 @@ static int begin(struct coord *c, uint64_t token, const struct place *place, str
     return 0;
 }
 
+bool coord_query_try(struct coord *c, const struct object *object, struct slice request,
+                     uint64_t wall_ms, struct resp_out *reply)
+{
+    struct place place;
+
+    if (!coord_place(c, object->key, &place) || !place.mine || place.self >= place.n)
+        return false;
+    c->object_of = 0; /* the read may still repair others, and must load its object again */
+    return large_command_try(c->large, &place.pos, object, request, wall_ms, reply);
+}
+
 int coord_query(struct coord *c, uint64_t token, const struct object *object, struct slice request,
                 uint64_t now_us, uint64_t wall_ms)
 {

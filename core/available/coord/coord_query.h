@@ -5,6 +5,14 @@
 
 #include "core/available/coord/coord.h"
 
+struct resp_out;
+
+/* Try the request of coord_query() on `object` itself. Pages are immutable, so whichever replica has them gives the same reply.
+ * False: the reply is void, and coord_query() is needed. It may be called within a reply, whose slices it invalidates. So `object`
+ * must be a copy. */
+bool coord_query_try(struct coord *c, const struct object *object, struct slice request,
+                     uint64_t wall_ms, struct resp_out *reply);
+
 /* Run a request of core/linearizable/data/data_request.h that only reads. `object` is the result of coord_get() for its only
  * key. The reply's `context` is the request's reply. Otherwise as coord_get(). Do not call it from within a reply. */
 int coord_query(struct coord *c, uint64_t token, const struct object *object, struct slice request,

@@ -4,10 +4,15 @@
 #include "base/fiber.h"
 #include "base/number.h"
 #include "core/available/large/large_impl.h"
+#include "core/available/object/object_summary.h"
 
 /* In the units of update_key.work. */
 #define DIRECT_WORK (8 * UPDATE_SLICE_WORK)
 #define SHARED_WORK (1024 * UPDATE_SLICE_WORK) /* to bound memory, one job at a time exceeds it */
+
+/* A try that fails is wasted, so it has low limits. */
+#define TRY_WORK  (UPDATE_SLICE_WORK / 2)
+#define TRY_BYTES (8 * (size_t)PAGE_LEAF_BYTES) /* of the object and the request */
 
 /* A request with more bytes than so many leaves becomes a job at once. */
 enum { DIRECT_PAGED_LEAVES = 8, DIRECT_INLINE_LEAVES = 256 };
@@ -475,6 +480,52 @@ int large_command_fail(struct large *l, const struct position *pos, const struct
     return k != NULL ? add_job(k, own, key, request) : -ERR_BUSY;
 }
 
+/* Random members would favour the pages that are in memory. */
+static int limit_try(struct update_key *key)
+{
+    return key->is_random || key->work + jobs_of(key)->loaded_bytes > TRY_WORK ? TOO_LONG : 0;
+}
+
+/* The reads of a large key come in series, so they share the decoded state. That of one sibling changes only with its expiry. */
+static bool load_tried(struct large *l, const struct object *o, uint64_t now_ms)
+{
+    struct mergeable *s = &l->tried.state;
+
+    if (!slice_equal(buf_slice(&l->tried.object), o->encoded)) {
+        struct object *copy = &l->tried_view;
+
+        mergeable_free(s);
+        buf_clear(&l->tried.object);
+        if (buf_append(&l->tried.object, o->encoded.data, o->encoded.len) != 0 ||
+            object_open_unverified(copy, buf_slice(&l->tried.object)) != 0 ||
+            object_mergeable_load(copy, now_ms, s) != 0 || s->type == MERGEABLE_NONE)
+            buf_clear(&l->tried.object);
+    }
+    return buf_len(&l->tried.object) > 0 && s->paged != NULL && mergeable_is_resolved(s) &&
+           (s->expiry_ms == 0 || s->expiry_ms > now_ms);
+}
+
+bool large_command_try(struct large *l, const struct position *pos, const struct object *o,
+                       struct slice request, uint64_t now_ms, struct resp_out *reply)
+{
+    if (o->sibling_count > 1 || o->encoded.len + request.len > TRY_BYTES ||
+        !load_tried(l, o, now_ms))
+        return false;
+    struct page_store store = large_store(l, pos);
+    struct update_key key = {
+        .name = o->key, .state = mergeable_borrow(&l->tried.state), .pause = limit_try};
+
+    store.only_reads = true;
+    key.state.store = &store;
+    key.state.write.now_ms = now_ms;
+    key.state.paged->missed = false;
+    l->jobs.loaded_bytes = l->jobs.misses = 0;
+    int rc = execute_query(&key, request, 0, reply);
+
+    mergeable_free(&key.state);
+    return rc == 0 && !key.is_random && !reply->failed;
+}
+
 int large_command_query(struct large *l, const struct position *pos, struct object *own,
                         const struct msg_QUERY *m, struct resp_out *reply)
 {
@@ -485,6 +536,7 @@ int large_command_query(struct large *l, const struct position *pos, struct obje
     uint64_t started_ns = timed ? l->host.now_ns() : 0;
     int rc = large_detach(l, pos, own, &copy);
 
+    store.only_reads = true;
     rc = rc != 0 ? rc : large_load_state(l, &store, own, false, &key.state);
     key.state.write.now_ms = l->wall_ms;
     rc = rc != 0 ? rc : large_command_begin(&key, m->commands);

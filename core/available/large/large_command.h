@@ -25,6 +25,11 @@ struct large_command {
     bool needs_primary; /* as in struct update_key */
 };
 
+/* Run a short request that only reads, on any object whose pages this vnode happens to have in memory. It starts
+ * no job. After false, the reply is void. `o` must not borrow from the host. */
+bool large_command_try(struct large *l, const struct position *pos, const struct object *o,
+                       struct slice request, uint64_t now_ms, struct resp_out *reply);
+
 /* Run a request that only reads, directly or by starting a job. It invalidates `own`. */
 int large_command_query(struct large *l, const struct position *pos, struct object *own,
                         const struct msg_QUERY *m, struct resp_out *reply);

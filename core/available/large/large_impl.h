@@ -132,7 +132,12 @@ struct large {
     uint64_t synced_ms[LIMIT_PARTITIONS]; /* see large_note_synced() */
     struct large_scrub scrub;
     struct page_cache cache;
+    struct {
+        struct buf object; /* the last that large_command_try() has decoded; empty: none */
+        struct mergeable state;
+    } tried;
     struct object own, other;
+    struct object tried_view; /* a reply may come while those are in use */
 };
 
 static inline void large_count(const struct large *l, enum large_event event, uint64_t n)

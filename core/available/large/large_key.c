@@ -241,6 +241,8 @@ void large_close(struct large *l)
     fiber_free(l->jobs.spare);
     l->jobs.spare = NULL;
     page_cache_clear(&l->cache);
+    buf_free(&l->tried.object);
+    mergeable_free(&l->tried.state);
 }
 
 /* Waiting requests. */

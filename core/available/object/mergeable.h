@@ -123,6 +123,15 @@ struct mergeable {
 
 void mergeable_free(struct mergeable *s);
 
+/* A view of `s` for reading. Freeing it frees only what the reads have allocated. */
+static inline struct mergeable mergeable_borrow(const struct mergeable *s)
+{
+    struct mergeable view = *s;
+
+    view.blocks = NULL;
+    return view;
+}
+
 /* A copy that lives as long as the state. It is empty after a failure. */
 struct slice mergeable_copy(struct mergeable *s, struct slice bytes);
 

@@ -27,7 +27,7 @@ int mergeable_load_entry(const struct page_store *store, const struct page_tree 
     int rc = page_tree_get(store, tree, slice_of(key, sizeof key), entry, &page);
 
     entry->key = mergeable_copy(owner, slice_of(key, sizeof key));
-    if (page != NULL)
+    if (page != NULL || (store != NULL && store->only_reads))
         entry->value = mergeable_copy(owner, entry->value);
     page_release(page);
     return rc != 0 ? rc : owner->error;

@@ -3,13 +3,15 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/number.h"
 #include "base/prefetch.h"
 #include "base/search.h"
 
 #define CACHE_BYTES    ((size_t)16 << 20)
 #define CACHE_WAYS     8
-#define PREFETCH_BYTES 1536 /* a usual branch */
+#define PREFETCH_BYTES 1024 /* a usual branch */
 #define KEY_PREFIX     3
+#define ADMIT_EVERY    16
 
 size_t page_entry_size(const struct page_entry *entry)
 {
@@ -147,8 +149,11 @@ static uint8_t tag_of(const struct page_id *id)
 static bool find_slot(const struct page_cache *cache, const struct page_id *id, uint32_t *found)
 {
     for (uint32_t slot = first_slot_of(id), end = slot + CACHE_WAYS; slot < end; slot++) {
-        if (cache->tags[slot] == tag_of(id) && cache->slots[slot] != NULL &&
-            page_id_equal(&cache->slots[slot]->id, id)) {
+        if (cache->tags[slot] != tag_of(id) || cache->slots[slot] == NULL)
+            continue;
+        /* A search would otherwise wait for one cache line after the other. */
+        prefetch_bytes(cache->slots[slot], PREFETCH_BYTES);
+        if (page_id_equal(&cache->slots[slot]->id, id)) {
             *found = slot;
             return true;
         }
@@ -205,14 +210,21 @@ static void add_to_cache(struct page_cache *cache, struct page *page)
     cache->bytes += memory_for(page->len, page->bytes);
 }
 
-int page_load(const struct page_store *store, const struct page_id *id, struct page **out)
+static struct page *find_cached(const struct page_store *store, const struct page_id *id)
 {
     uint32_t slot;
     struct page *page = find_slot(store->cache, id, &slot) ? store->cache->slots[slot] : NULL;
+
+    return page != NULL && position_compare(&page->owner, &store->owner) == 0 ? page : NULL;
+}
+
+int page_load(const struct page_store *store, const struct page_id *id, struct page **out)
+{
+    struct page *page = find_cached(store, id);
     struct slice bytes;
 
     *out = NULL;
-    if (page == NULL || position_compare(&page->owner, &store->owner) != 0) {
+    if (page == NULL) {
         int rc = store->get(store, id, &bytes);
 
         if (rc != 0 || (rc = page_decode(id, bytes, &page)) != 0)
@@ -220,10 +232,49 @@ int page_load(const struct page_store *store, const struct page_id *id, struct p
         page->owner = store->owner;
         add_to_cache(store->cache, page);
     }
-    /* A search would otherwise wait for one cache line after the other. */
-    prefetch_bytes(page, PREFETCH_BYTES);
     ASSERT(page->references > 0 && page_id_equal(&page->id, id));
     page->references++;
     *out = page;
     return 0;
+}
+
+static int search_bytes(const struct page_store *store, const struct page_id *leaf,
+                        struct slice key, struct page_entry *entry)
+{
+    struct slice rest;
+    struct page_entry e;
+    int rc = store->get(store, leaf, &rest);
+
+    if (rc != 0 || rest.len == 0)
+        return rc == 0 || rc == -ERR_NOTFOUND ? -ERR_CORRUPT : rc;
+    prefetch_bytes(rest.data, min_u64(rest.len, PREFETCH_BYTES));
+    struct page_id real = page_id_of(rest, slice_of(leaf->b + 1, KEY_PREFIX));
+
+    if (!page_id_equal(&real, leaf))
+        return -ERR_CORRUPT;
+    for (slice_skip(&rest, 1); page_entry_take(&rest, &e);) {
+        int order = slice_compare_short(e.key, key);
+
+        if (order == 0)
+            *entry = e;
+        if (order >= 0 || rest.len == 0)
+            return 0;
+    }
+    return -ERR_CORRUPT;
+}
+
+/* Most leaves of a large tree are evicted before their next lookup. So few misses decode theirs, and a hot leaf is soon among them. */
+int page_find(const struct page_store *store, const struct page_id *leaf, struct slice key,
+              struct page_entry *entry, struct page **page)
+{
+    *page = NULL;
+    if (store->only_reads && find_cached(store, leaf) == NULL &&
+        ++store->cache->leaf_misses % ADMIT_EVERY != 0)
+        return search_bytes(store, leaf, key, entry);
+    int rc = page_load(store, leaf, page);
+    uint32_t at = rc == 0 ? page_search(*page, key) : 0;
+
+    if (rc == 0 && at < (*page)->len && slice_equal((*page)->entries[at].key, key))
+        *entry = (*page)->entries[at];
+    return rc;
 }

@@ -47,6 +47,7 @@ struct page_cache {
     uint8_t tags[PAGE_CACHE_SLOTS]; /* a byte of each page's hash */
     size_t bytes;
     uint32_t next_victim;
+    uint32_t leaf_misses; /* of page_find() */
 };
 
 /* Where the pages of one key are kept. */
@@ -58,6 +59,7 @@ struct page_store {
     struct page_cache *cache;
     struct position owner;
     uint32_t leaf_bytes; /* PAGE_LEAF_BYTES, or less in tests */
+    bool only_reads;     /* no edit will need the leaves of the lookups again */
 
     /* Long work that reads no page calls it now and then, and ends after an error. May be NULL. */
     int (*pause)(const struct page_store *store);
@@ -124,6 +126,10 @@ struct page_id page_id_of(struct slice bytes, struct slice last_key);
 /* These two return a page that the caller must release. -ERR_CORRUPT: it is missing, or is not the page with this id. */
 int page_decode(const struct page_id *id, struct slice bytes, struct page **out);
 int page_load(const struct page_store *store, const struct page_id *id, struct page **out);
+
+/* Set *entry if the leaf has this key. It is valid until the caller releases *page, or if that is NULL until the store is used. */
+int page_find(const struct page_store *store, const struct page_id *leaf, struct slice key,
+              struct page_entry *entry, struct page **page);
 
 /* NULL is allowed. */
 void page_release(struct page *page);

@@ -132,13 +132,7 @@ int page_tree_get(const struct page_store *store, const struct page_tree *tree, 
         return 0;
     int rc = descend(store, &id, 0, key);
 
-    if (rc != 0 || !page_id_is_set(&id) || (rc = page_load(store, &id, page)) != 0)
-        return rc;
-    uint32_t at = page_search(*page, key);
-
-    if (at < (*page)->len && slice_equal((*page)->entries[at].key, key))
-        *entry = (*page)->entries[at];
-    return 0;
+    return rc != 0 || !page_id_is_set(&id) ? rc : page_find(store, &id, key, entry, page);
 }
 
 int page_tree_contains(const struct page_store *store, const struct page_id *root,

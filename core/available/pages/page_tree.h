@@ -53,7 +53,7 @@ void page_tree_sort(struct page_tree *tree);
 /* The same, and return the index of the first edit whose key is not below this one. */
 uint32_t page_tree_first_edit(struct page_tree *tree, struct slice key);
 
-/* An absent entry has only its key. *entry is valid until the caller releases *page, which may be NULL. */
+/* An absent entry has only its key. Otherwise as page_find(). */
 int page_tree_get(const struct page_store *store, const struct page_tree *tree, struct slice key,
                   struct page_entry *entry, struct page **page);
 

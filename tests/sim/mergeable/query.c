@@ -14,12 +14,13 @@
 /* A last command carries the number of the read to the replica. */
 #define TAG "query:"
 
-static void encode(const struct sim *s, const struct request *r, struct buf *out)
+static void encode(const struct sim *s, const struct request *r, const char *prefix,
+                   struct buf *out)
 {
     struct slice key = s->key[r->key].slice;
     char tag[MODEL_TEXT] = "";
 
-    model_print(tag, TAG "%u.", r->token);
+    model_print(tag, "%s%u.", prefix, r->token);
     const struct {
         uint32_t argc;
         struct slice argv[5];
@@ -46,7 +47,7 @@ static void send_query(struct sim *s, const struct event *e)
     ASSERT(object_open(&o, slice_of(r->reply_object->bytes, r->reply_object->len)) == 0);
     if (!object_mergeable_is_paged(&o))
         return;
-    encode(s, r, &request);
+    encode(s, r, TAG, &request);
     sim_trace(s, "query", r->token, r->node, r->key);
     int rc = coord_query(w->coord, QUERY_TOKEN | r->token, &o, buf_slice(&request), s->now,
                          node_wall_ms(s, r->node));
@@ -89,6 +90,30 @@ static bool matches(const struct model *m, const struct model_adds *adds, struct
             return false;
     }
     return strings == 0 && reply.data[0] == '*';
+}
+
+/* As in a worker, it runs within the reply, so the coordinator must not use what it has loaded afterwards. */
+void query_try(struct sim *s, const struct request *r)
+{
+    static struct object o;
+    struct slice object = slice_of(r->reply_object->bytes, r->reply_object->len);
+    uint64_t now_ms = node_wall_ms(s, r->node);
+    struct buf request = {0};
+    struct resp_out reply = {0};
+    const struct model_adds *adds;
+    struct model m;
+
+    ASSERT(object_open(&o, object) == 0);
+    encode(s, r, "try:", &request);
+    if (object_mergeable_is_paged(&o) && coord_query_try(s->node[r->node].worker[r->worker].coord,
+                                                         &o, buf_slice(&request), now_ms, &reply)) {
+        history_of_object(s, r->key, object, now_ms, &m, &adds);
+        if (!matches(&m, adds, buf_slice(&reply.buf)))
+            sim_fail(s, "%s: the try of request %u differs from the history of its object",
+                     s->key[r->key].name, r->token);
+    }
+    resp_free(&reply);
+    buf_free(&request);
 }
 
 void query_lacked_page(const struct worker *w, const struct position *pos)

@@ -88,6 +88,7 @@ static int setup(void **state)
     now_ms = 1000;
     horizon_ms = 0;
     store.leaf_bytes = 96;
+    store.only_reads = false;
     for (uint64_t i = 0; i < REPLICAS; i++) {
         replica_init(&inlined[i], 10 + i, "k");
         replica_init(&paged[i], 10 + i, "k");
@@ -385,6 +386,47 @@ static void a_command_and_a_join_read_only_their_paths(void **state)
     assert_in_range(reads_of(&paged[0], "ZCARD k", ":20090\r\n"), 50, 700);
 }
 
+static void lookups_that_only_read_cache_few_leaves_and_notice_damage(void **state)
+{
+    struct page_entry entry = {0};
+    struct page *page;
+    char line[64];
+
+    (void)state;
+    fill(&inlined[0], "HSET", "f", 400);
+    fill(&paged[0], "HSET", "f", 400);
+    store.only_reads = true;
+    for (unsigned i = 0; i < 500; i++) {
+        snprintf(line, sizeof line, "HMGET k f%u f%u", i, roll(400));
+        page_cache_clear(&cache);
+        assert_string_equal(run(&inlined[0], line), run(&paged[0], line));
+    }
+    for (unsigned i = 0; i < 100; i++) {
+        reads = 0;
+        run(&paged[0], "HGET k f7");
+    }
+    assert_int_equal(reads, 0);
+
+    const struct slice key = slice_str("a long key");
+    struct buf leaf = {0};
+
+    assert_int_equal(buf_append(&leaf, &(uint8_t){PAGE_MEMBERS}, 1), 0);
+    assert_int_equal(page_entry_append(&leaf, &(struct page_entry){key, slice_str("value"), 1, 0}),
+                     0);
+    struct page_id id = page_id_of(buf_slice(&leaf), key);
+
+    assert_int_equal(put_page(&store, &id, buf_slice(&leaf)), 0);
+    struct stored *stored = hashmap_find(&pages, load_le64(id.b + 8));
+
+    cache.leaf_misses = 0;
+    assert_int_equal(page_find(&store, &id, key, &entry, &page), -ERR_COLD);
+    assert_int_equal(page_find(&store, &id, key, &entry, &page), 0);
+    assert_true(page == NULL && slice_equal(entry.value, slice_str("value")));
+    stored->bytes[stored->len - 1] ^= 1;
+    assert_int_equal(page_find(&store, &id, key, &entry, &page), -ERR_CORRUPT);
+    buf_free(&leaf);
+}
+
 static void a_hash_that_is_read_whole_keeps_its_order(void **state)
 {
     (void)state;
@@ -569,16 +611,18 @@ static void removals_are_pruned_behind_the_horizon(void **state)
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
-    const struct CMUnitTest tests[] = {TEST(the_same_entries_give_the_same_pages),
-                                       TEST(a_diff_has_only_the_entries_that_the_base_lacks),
-                                       TEST(both_forms_give_the_same_replies),
-                                       TEST(a_command_and_a_join_read_only_their_paths),
-                                       TEST(a_hash_that_is_read_whole_keeps_its_order),
-                                       TEST(the_best_of_concurrent_scores_wins),
-                                       TEST(a_score_tree_of_another_cpu_stays_exact),
-                                       TEST(patches_join_in_any_order_and_across_gaps),
-                                       TEST(a_patch_brings_no_part_of_a_removal),
-                                       TEST(removals_are_pruned_behind_the_horizon)};
+    const struct CMUnitTest tests[] = {
+        TEST(the_same_entries_give_the_same_pages),
+        TEST(a_diff_has_only_the_entries_that_the_base_lacks),
+        TEST(both_forms_give_the_same_replies),
+        TEST(a_command_and_a_join_read_only_their_paths),
+        TEST(lookups_that_only_read_cache_few_leaves_and_notice_damage),
+        TEST(a_hash_that_is_read_whole_keeps_its_order),
+        TEST(the_best_of_concurrent_scores_wins),
+        TEST(a_score_tree_of_another_cpu_stays_exact),
+        TEST(patches_join_in_any_order_and_across_gaps),
+        TEST(a_patch_brings_no_part_of_a_removal),
+        TEST(removals_are_pruned_behind_the_horizon)};
     const char *seed = getenv("SEED");
 
     rand_seed(&dice, seed != NULL ? strtoull(seed, NULL, 10) : 1);

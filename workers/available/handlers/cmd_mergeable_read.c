@@ -1,11 +1,12 @@
 /* Reads of hashes, sets and sorted sets in the available database. A read fetches the objects of its keys with a quorum. Then:
  *
  *   no key is paged         it runs here
- *   its only key is paged   a replica runs it (core/available/coord/coord_query.h)
+ *   its only key is paged   it runs here if it is short and the pages are at hand, or else at a replica (core/available/coord/coord_query.h)
  *   otherwise               it copies members from the replicas, and runs here (combine.h)
  *
  * p->index is a struct read and then the request. p->parts has the objects that were found. */
 #include "base/err.h"
+#include "core/available/coord/coord_query.h"
 #include "core/available/object/object_mergeable.h"
 #include "core/available/update/update.h"
 #include "core/linearizable/data/data_call.h"
@@ -161,11 +162,19 @@ static void finish_paged(struct pending *p, struct resp_out *out)
     send_reply(p, buf_slice(&p->parts.buf), out);
 }
 
-static void begin_paged(struct pending *p, struct slice key)
+static void begin_paged(struct pending *p, const struct object *o)
 {
+    const struct engine *e = p->conn->clients->engine;
+    struct resp_out reply;
+
+    resp_init(&reply);
     p->answer = take_reply;
     p->finish = finish_paged;
-    note_status(p, key_order_query(p, key, buf_slice(&p->parts.buf), request_of(p)));
+    if (coord_query_try(e->coord, o, request_of(p), e->wall_ms, &reply))
+        take_reply(p, 0, &(struct coord_reply){.context = buf_slice(&reply.buf)}, &p->parts);
+    else
+        note_status(p, key_order_query(p, o->key, o->encoded, request_of(p)));
+    resp_free(&reply);
 }
 
 /* Several keys, of which some are paged. */
@@ -267,14 +276,16 @@ static void begin_combine(struct pending *p)
 static int keep_object(struct pending *p, struct slice encoded)
 {
     struct object *o = &p->conn->clients->object;
-    int rc = object_open(o, encoded);
+    struct buf *kept = &p->parts.buf;
+    int rc = buf_append(kept, encoded.data, encoded.len);
 
+    if (rc == 0)
+        rc = object_open(o, slice_of(buf_head(kept) + buf_len(kept) - encoded.len, encoded.len));
     if (rc != 0)
         return rc;
     read_of(p)->paged |= object_mergeable_is_paged(o);
-    rc = buf_append(&p->parts.buf, encoded.data, encoded.len);
-    if (rc != 0 || p->count == 1)
-        return rc;
+    if (p->count == 1)
+        return 0;
     if (buf_len(&p->parts.buf) > LIMIT_DATA_READ)
         return -ERR_LIMIT;
     conn_check_parts(p);
@@ -292,7 +303,7 @@ static void take_object(struct pending *p, uint32_t part, const struct coord_rep
     if (p->failed || ++read_of(p)->answers < p->count || !read_of(p)->paged)
         return;
     if (p->count == 1)
-        begin_paged(p, p->conn->clients->object.key);
+        begin_paged(p, &p->conn->clients->object);
     else
         begin_combine(p);
 }
