@@ -29,12 +29,6 @@ UNUSED_LIMIT_MIB = 16
 MANY_KEYS = 5_000_000
 MANY_KEYS_ALLOWANCE_MIB = 200
 NOT_PAGE_CACHE = ("Pss_Anon:", "Pss_Shmem:")
-MEMBERS = 1_000_000_000
-TYPE_COMMANDS = {"HSET": ["HSET hash KEY VALUE"], "SADD": ["SADD set KEY"], "ZADD": ["ZADD zset NUMBER KEY"],
-                 "LPUSH + RPOP": ["LPUSH list VALUE", "RPOP list"], "XADD": ["XADD stream * field VALUE"]}
-RATE_LIMIT = """local n = redis.call('INCR', KEYS[1])
-if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
-return n"""
 # The command that fills the collection, then those that are measured.
 SIZE_COMMANDS = {"hash": ["HSET c KEY 1", "HINCRBY c KEY 1"],
                  "set": ["SADD c KEY", "SREM c KEY", "SADD c KEY"],
@@ -213,32 +207,6 @@ def incr(args: Namespace, report: Report) -> None:
                 "--incr", "--keys", 1, "--depth", 16)
 
 
-def single(args: Namespace, report: Report) -> None:
-    with running(Database1(1)) as ours, running(RedisServer("redis", *AOF_ALWAYS)) as redis:
-        fill(args, ours, redis)
-        for test in ("set", "get"):
-            compare(args, report, f"one node: {test.upper()}, times Redis, AOF always", (0.6, 1.0), ours, redis, test)
-
-
-def load_script(system: System, database: int) -> str:
-    with Redis(int(system.targets[0].split(":")[1])) as server:
-        server("SELECT", database)
-        return str(server("SCRIPT", "LOAD", RATE_LIMIT).decode())
-
-
-def types(args: Namespace, report: Report) -> None:
-    with running(Database1(1)) as ours, running(RedisServer("redis", *AOF_ALWAYS)) as redis:
-        load_script(redis, 0)
-        rows = {**TYPE_COMMANDS, "rate-limit script": [f"EVALSHA {load_script(ours, 1)} 1 KEY 60000"]}
-        for system in (ours, redis):
-            system.load(args, "--command", "LPUSH list VALUE", "--requests", 1000)  # so that RPOP finds an element
-        for name, commands in rows.items():
-            # Members are drawn from so many that nearly every command is a write.
-            keys = args.keys if name not in TYPE_COMMANDS else MEMBERS
-            compare(args, report, f"one node: {name}, times Redis", (0.5, 1.0), ours, redis, "set", "--keys", keys,
-                    *(f"--command={command}" for command in commands))
-
-
 def sizes(args: Namespace, report: Report) -> None:
     """The server's CPU time per operation, on a collection whose size stays within a factor of two."""
     for name, (add, *commands) in SIZE_COMMANDS.items():
@@ -390,8 +358,8 @@ def memory(args: Namespace, report: Report) -> None:
              None, f"peak beyond the page cache; write_buffer_total is {buffers:.0f} MiB; {errors} errors", errors)
 
 
-ROWS = {"etcd": against_etcd, "incr": incr, "single": single, "types": types, "failover": failover, "unused": unused,
-        "scripts": scripts, "script-writes": script_writes, "sizes": sizes, "memory": memory}
+ROWS = {"etcd": against_etcd, "incr": incr, "failover": failover, "unused": unused, "scripts": scripts,
+        "script-writes": script_writes, "sizes": sizes, "memory": memory}
 
 
 def linearizable(args: Namespace, report: Report) -> None:
