@@ -6,6 +6,7 @@
 #include "core/protocol.h"
 #include "tests/group/group_sim.h"
 #include "tests/sim/excuse.h"
+#include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/relaxed.h"
 
 #include <getopt.h>
@@ -74,6 +75,7 @@ struct batch {
     bool splits;    /* which has data before it gets its shards */
     bool placement; /* and several data centres */
     bool relaxed;   /* the mergeable types get their commands in scripts */
+    bool tries;     /* each read of a large collection is also tried at its coordinator */
     const char *bug;
     const char *program;
     bool archives;          /* the runs of the groups make incremental backups */
@@ -107,6 +109,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
         group_sim_use_protocol(b->protocol);
         if (b->relaxed)
             relaxed_use_scripts();
+        if (b->tries)
+            query_use_tries();
         if (b->archives)
             group_sim_use_archives();
         if (b->splits)
@@ -168,6 +172,8 @@ static void say_failed(const struct batch *b, uint64_t seed, int status)
         printf(" --lagging");
     if (b->relaxed)
         printf(" --relaxed");
+    if (b->tries)
+        printf(" --tries");
     if (b->followers)
         printf(" --followers");
     if (b->archives)
@@ -313,6 +319,7 @@ static void usage(FILE *out)
         "those with DW, which have to survive every power cut;\n"
         "--lagging is --ring with nodes that often hear of a change late, and few other faults;\n"
         "--relaxed is --mergeable with commands inside scripts, and with conditional writes;\n"
+        "--tries is --mergeable with reads that first run on the quorum's object;\n"
         "--archives is --groups with incremental backups;\n"
         "--protocol N holds the groups at that version of core/protocol.h, which this build must "
         "speak;\n"
@@ -393,6 +400,7 @@ int main(int argc, char **argv)
                                             {"archives", no_argument, NULL, 'A'},
                                             {"protocol", required_argument, NULL, 'v'},
                                             {"relaxed", no_argument, NULL, 'x'},
+                                            {"tries", no_argument, NULL, 'Y'},
                                             {"strings", no_argument, NULL, 'K'},
                                             {"lagging", no_argument, NULL, 'G'},
                                             {"help", no_argument, NULL, 'h'},
@@ -417,7 +425,7 @@ int main(int argc, char **argv)
             b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'g' || c == 'S' || c == 'p' || c == 'F' || c == 'P' || c == 'A')
             b.database_0 = b.mergeable = b.datacenters = false;
-        else if (c == 'm' || c == 'x' ||
+        else if (c == 'm' || c == 'x' || c == 'Y' ||
                  (c == 'N' && sim_has_mergeable_scene(b.options.scene = optarg)))
             b.database_0 = b.groups = b.datacenters = false;
         else if (c == 'd' || (c == 'N' && sim_has_scene(b.options.scene = optarg)))
@@ -456,6 +464,7 @@ int main(int argc, char **argv)
         }
         b.options.lagging |= c == 'G';
         b.relaxed |= c == 'x';
+        b.tries |= c == 'Y';
         b.shards |= c == 'S';
         b.archives |= c == 'A';
         b.splits |= c == 'p';

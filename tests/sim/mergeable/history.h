@@ -22,6 +22,7 @@ bool history_has_patch(struct sim *s, unsigned node, const struct write *w);
 /* --- query.c --- */
 
 #define QUERY_TOKEN (1ull << 32) /* is added to the token of the read */
+void query_use_tries(void);
 void query_try(struct sim *s, const struct request *r);
 void query_replied(struct sim *s, uint64_t token, const struct coord_reply *reply);
 

@@ -92,6 +92,13 @@ static bool matches(const struct model *m, const struct model_adds *adds, struct
     return strings == 0 && reply.data[0] == '*';
 }
 
+static bool tries;
+
+void query_use_tries(void)
+{
+    tries = true;
+}
+
 /* As in a worker, it runs within the reply, so the coordinator must not use what it has loaded afterwards. */
 void query_try(struct sim *s, const struct request *r)
 {
@@ -103,6 +110,8 @@ void query_try(struct sim *s, const struct request *r)
     const struct model_adds *adds;
     struct model m;
 
+    if (!tries)
+        return;
     ASSERT(object_open(&o, object) == 0);
     encode(s, r, "try:", &request);
     if (object_mergeable_is_paged(&o) && coord_query_try(s->node[r->node].worker[r->worker].coord,
