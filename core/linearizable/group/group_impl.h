@@ -176,6 +176,7 @@ struct group_set {
     /* Large requests. */
     uint64_t busy_until_ms;   /* pings come with a BUSY message until then */
     uint64_t announced_ms;    /* of the last group_progress_announce() */
+    size_t unlogged_bytes;    /* of the sessions of all its leaders */
     uint64_t upload_bytes[2]; /* admitted, and not executed yet; [1] of control sessions */
     struct group_id late_syncs[GROUP_LATE_SYNCS]; /* leaders whose entries join the next sync */
     uint32_t late_sync_count;

@@ -312,6 +312,28 @@ static void a_script_that_has_only_read_passes_and_never_runs_again(void **state
     expect_after_syncs(":3 ");
 }
 
+static void scripts_that_only_read_long_values_need_no_entry(void **state)
+{
+    const struct raft *raft = host.set->replicas[DATABASE].raft;
+    struct raft_status before, after;
+
+    (void)state;
+    submit(0, GROUP_WRITE, "setrange b 99999 x");
+    expect_after_syncs(":100000 ");
+    raft_status(raft, &before);
+    for (int round = 0; round < 20; round++) {
+        for (unsigned i = 0; i < 6; i++)
+            submit(i % 4, GROUP_SCRIPT | GROUP_WRITE, "get b");
+        expect("long long long long long long ");
+    }
+    raft_status(raft, &after);
+    assert_int_equal(after.last_index, before.last_index);
+    assert_in_range(host.set->unlogged_bytes, 100000, 1 << 20);
+    submit(1, GROUP_WRITE, "incr a");
+    expect_after_syncs(":2 ");
+    assert_int_equal(host.set->unlogged_bytes, 0);
+}
+
 static void large_replies_pass_beyond_the_window(void **state)
 {
     (void)state;
@@ -482,6 +504,7 @@ int main(void)
         TEST(a_scan_waits_for_a_delete_in_its_own_value_only),
         TEST(a_tracked_read_is_reported_before_its_reply_and_a_later_change),
         TEST(a_script_that_has_only_read_passes_and_never_runs_again),
+        TEST(scripts_that_only_read_long_values_need_no_entry),
         TEST(large_replies_pass_beyond_the_window),
         TEST(answered_reads_leave_room_for_others_up_to_a_bound),
         TEST(reads_do_not_keep_a_write_from_timing_out),

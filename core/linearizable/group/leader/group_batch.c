@@ -85,7 +85,8 @@ bool group_batch_has_room(const struct group_batch *b)
     return b->error == 0 && !b->overtime && b->accesses < BATCH_ROWS &&
            b->lead->data.bytes_read < BATCH_READ_BYTES &&
            (b->lead->disk_batch_bytes == 0 || b->logged < b->lead->disk_batch_bytes) &&
-           b->logged + b->woken_bytes + buf_len(&b->lead->messages) < b->set->options.batch_bytes;
+           b->logged - b->carried + b->woken_bytes + buf_len(&b->lead->messages) <
+               b->set->options.batch_bytes;
 }
 
 struct group_held *group_batch_hold(struct group_batch *b, struct group_session *session)

@@ -23,6 +23,8 @@ struct group_batch {
         overtime; /* the turn is used up, the next request is too long, or the leader awaits a fetch */
     size_t
         logged; /* an upper bound on the entry's bytes, but for the small rows of the deduplication table */
+    size_t
+        carried; /* of those: unlogged replies of earlier batches, which take no room from its requests */
     size_t woken_bytes;   /* of the replies for waiters, and of early ones */
     size_t changes_noted; /* bytes of lead->changes that the patterns have been matched with */
     bool accesses_lost;   /* lead->accesses lacks some */

@@ -14,8 +14,10 @@
 /* From this length on, copying is much of a reply's cost. */
 #define LONG_REPLY_BYTES 1024
 
-/* A session keeps so many bytes of replies that are not logged yet. */
-#define UNLOGGED_BYTES 4096
+/* Bytes of replies that are not logged yet: what each session may keep, and the most while all of a worker have less than the total. */
+#define UNLOGGED_LEAST 4096
+#define UNLOGGED_MOST  ((size_t)1 << 20)
+#define UNLOGGED_TOTAL ((size_t)16 << 20)
 
 /* Show the waiters the next slice of a request's changes. */
 static void note_changes(struct group_batch *b, struct slice effects)
@@ -289,15 +291,17 @@ static int load_dedup(struct group_batch *b, struct group_session *session)
     b->has_dedup = rc == 0;
     if (rc != 0 || buf_len(&session->unlogged) == 0)
         return rc;
-    group_dedup_trim(&session->unlogged, session->floor);
-    struct slice unlogged = group_bytes(&session->unlogged);
+    struct buf *run = &b->lead->run;
 
     ASSERT(b->dedup.done < session->unlogged_done && session->unlogged_done < session->first);
-    b->dedup.done = session->unlogged_done;
-    b->logged += unlogged.len;
-    if (!GROUP_BUG(UNLOGGED_REPLIES_DROPPED))
-        rc = buf_append(&b->lead->run, unlogged.data, unlogged.len);
-    buf_clear(&session->unlogged);
+    if (session->unlogged_done >= session->floor && !GROUP_BUG(UNLOGGED_REPLIES_DROPPED) &&
+        (rc = buf_append(run, buf_head(&session->unlogged), buf_len(&session->unlogged))) == 0) {
+        group_dedup_trim(run, session->floor);
+        b->dedup.done = session->unlogged_done;
+        b->logged += buf_len(run);
+        b->carried += buf_len(run);
+    }
+    group_lead_drop_unlogged(b->set, session);
     return rc;
 }
 
@@ -413,14 +417,16 @@ int group_execute_end_run(struct group_batch *b)
 {
     struct group_session *session = b->answers->session;
     struct buf *run = &b->lead->run;
+    size_t most = b->set->unlogged_bytes < UNLOGGED_TOTAL ? UNLOGGED_MOST : UNLOGGED_LEAST;
 
     ASSERT(buf_len(&session->unlogged) == 0);
     if (b->must_log || has_effects(b) || !b->dedup.exists ||
         b->answers->attempt != session->attempt ||
-        b->lead->sessions.count > LIMIT_GROUP_STREAMS / 2 || buf_len(run) > UNLOGGED_BYTES ||
+        b->lead->sessions.count > LIMIT_GROUP_STREAMS / 2 || buf_len(run) > most ||
         buf_append(&session->unlogged, buf_head(run), buf_len(run)) != 0)
         return group_execute_store_run(b);
     session->unlogged_done = b->dedup.done;
+    b->set->unlogged_bytes += buf_len(run);
     buf_clear(run);
     return 0;
 }

@@ -113,6 +113,13 @@ void group_lead_drop_held(struct group_held *held)
     free(held);
 }
 
+void group_lead_drop_unlogged(struct group_set *s, struct group_session *session)
+{
+    ASSERT(s->unlogged_bytes >= buf_len(&session->unlogged));
+    s->unlogged_bytes -= buf_len(&session->unlogged);
+    buf_free(&session->unlogged);
+}
+
 static void free_session(struct group_replica *r, struct group_session *session)
 {
     struct group_lead *l = r->lead;
@@ -125,7 +132,7 @@ static void free_session(struct group_replica *r, struct group_session *session)
     cancel_oldest(r, session);
     buf_free(&session->items);
     buf_free(&session->speculations.all);
-    buf_free(&session->unlogged);
+    group_lead_drop_unlogged(r->set, session);
     buf_free(&session->early_runs);
     buf_free(&session->stall.absent);
     group_defer_reset(&session->deferrals);
@@ -366,7 +373,7 @@ static void start_attempt(struct group_replica *r, struct group_session *session
     cancel_oldest(r, session);
     session->cursor = (struct group_dedup_cursor){0};
     buf_clear(&session->items);
-    buf_clear(&session->unlogged);
+    group_lead_drop_unlogged(r->set, session);
     buf_clear(&session->early_runs);
     session->stall.watched = session->stall.overdue = 0;
     group_defer_reset(&session->deferrals);

@@ -208,6 +208,7 @@ struct group_session *group_lead_find_session(struct group_replica *r, uint64_t 
 void group_lead_refuse_session(struct group_replica *r, struct group_session *session, bool gap);
 void group_lead_wait(struct group_lead *l, struct group_session *session);
 void group_lead_drop_held(struct group_held *held);
+void group_lead_drop_unlogged(struct group_set *s, struct group_session *session);
 /* Take replies out of the leader's queue, at any place. The second sends and frees them. */
 void group_lead_dequeue(struct group_lead *l, struct group_held *held);
 void group_lead_deliver(struct group_replica *r, struct group_held *held);
