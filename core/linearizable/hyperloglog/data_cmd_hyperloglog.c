@@ -7,6 +7,9 @@
 /* What PFSELFTEST counts as bytes read. */
 #define SELF_TEST_COST (8u << 20)
 
+/* More elements than these touch most chunks of a dense string. */
+#define FEW_ELEMENTS 16
+
 struct counter {
     struct data_key key;
     struct hyperloglog h;
@@ -68,11 +71,42 @@ static void save_addition(struct data_txn *txn, struct counter *c)
     data_key_notify(txn, '$', "pfadd", c->key.name);
 }
 
+/* Access only the elements' registers of a dense string. Returns whether one has changed. */
+static bool add_in_place(struct data_call *call, struct counter *c)
+{
+    bool changed = false;
+
+    for (uint32_t i = 2; i < call->argc && data_call_pause_for(call, i); i++) {
+        size_t at = hyperloglog_quad_of(call->argv[i]);
+
+        data_bytes_read(call->txn, &c->key, at, HYPERLOGLOG_QUAD, c->h.bytes + at);
+        if (!hyperloglog_add(&c->h, call->argv[i]))
+            continue;
+        data_bytes_write(call->txn, &c->key, at, slice_of(c->h.bytes + at, HYPERLOGLOG_QUAD));
+        changed = true;
+    }
+    if (!changed)
+        return false;
+    if (hyperloglog_cached_count(&c->h, &(uint64_t){0})) {
+        hyperloglog_mark_stale(&c->h);
+        data_bytes_write(call->txn, &c->key, 0, slice_of(c->h.bytes, HYPERLOGLOG_HEADER));
+    }
+    data_key_save(call->txn, &c->key);
+    data_key_notify(call->txn, '$', "pfadd", c->key.name);
+    return true;
+}
+
 void data_cmd_pfadd(struct data_call *call)
 {
     struct counter c;
 
-    if (!open_counter(call, 1, &c))
+    if (!open_header(call, 1, &c))
+        return;
+    if (hyperloglog_is_dense(&c.h) && call->argc - 2 <= FEW_ELEMENTS) {
+        resp_integer(call->reply, add_in_place(call, &c));
+        return;
+    }
+    if (!read_registers(call, &c))
         return;
     bool changed = !c.key.stored;
     for (uint32_t i = 2; i < call->argc && data_call_pause_for(call, i); i++)
@@ -121,7 +155,8 @@ void data_cmd_pfcount(struct data_call *call)
         merge_counter(call->txn, &c, registers);
         count = hyperloglog_estimate(registers);
         hyperloglog_cache_count(&c.h, count);
-        save(call->txn, &c);
+        data_bytes_write(call->txn, &c.key, 0, slice_of(c.h.bytes, HYPERLOGLOG_HEADER));
+        data_key_save(call->txn, &c.key);
     }
     resp_integer(call->reply, (int64_t)count);
 }
@@ -135,8 +170,8 @@ void data_cmd_pfmerge(struct data_call *call)
     if (!merge_keys(call, &c, registers, &any_dense) || !open_counter(call, 1, &c))
         return;
     if (any_dense)
-        hyperloglog_make_dense(&c.h);
-    for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i++) {
+        hyperloglog_assign_dense(&c.h, registers); /* they include its own */
+    for (uint32_t i = 0; !any_dense && i < HYPERLOGLOG_REGISTERS; i++) {
         /* Each change of a sparse string scans it. */
         if (hyperloglog_raise(&c.h, i, registers[i]) && !hyperloglog_is_dense(&c.h) &&
             data_txn_pause(call->txn))

@@ -84,15 +84,36 @@ uint8_t hyperloglog_get(const struct hyperloglog *h, uint32_t index)
     return load_quad(h->bytes + quad_offset(index)) >> index % 4 * REGISTER_BITS & REGISTER_MASK;
 }
 
-void hyperloglog_make_dense(struct hyperloglog *h)
+/* These two move eight registers at a time, in halves, quarters and eighths. They also touch two bytes beyond the string. */
+
+static void unpack(const struct hyperloglog *h, uint8_t registers[HYPERLOGLOG_REGISTERS])
 {
-    if (hyperloglog_is_dense(h))
-        return;
+    for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i += 8) {
+        uint64_t x = load_le64(h->bytes + quad_offset(i));
+
+        x = (x & 0xffffff) | (x & 0xffffff000000) << 8;
+        x = (x & 0x00000fff00000fff) | (x & 0x00fff00000fff000) << 4;
+        store_le64(registers + i, (x & 0x003f003f003f003f) | (x & 0x0fc00fc00fc00fc0) << 2);
+    }
+}
+
+void hyperloglog_assign_dense(struct hyperloglog *h, const uint8_t registers[HYPERLOGLOG_REGISTERS])
+{
     h->bytes[ENCODING_AT] = DENSE;
     h->len = HYPERLOGLOG_DENSE;
-    memset(h->bytes + HYPERLOGLOG_HEADER, 0, h->len - HYPERLOGLOG_HEADER);
-    for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i++)
-        set_dense(h, i, h->sparse_registers[i]);
+    for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i += 8) {
+        uint64_t x = load_le64(registers + i);
+
+        x = (x & 0x003f003f003f003f) | (x >> 2 & 0x0fc00fc00fc00fc0);
+        x = (x & 0x00000fff00000fff) | (x >> 4 & 0x00fff00000fff000);
+        store_le64(h->bytes + quad_offset(i), (x & 0xffffff) | (x >> 8 & 0xffffff000000));
+    }
+}
+
+void hyperloglog_make_dense(struct hyperloglog *h)
+{
+    if (!hyperloglog_is_dense(h))
+        hyperloglog_assign_dense(h, h->sparse_registers);
 }
 
 /* The sparse encoding. */
@@ -216,11 +237,14 @@ bool hyperloglog_raise(struct hyperloglog *h, uint32_t index, uint8_t value)
 
 void hyperloglog_merge_into(const struct hyperloglog *h, uint8_t registers[HYPERLOGLOG_REGISTERS])
 {
-    for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i++) {
-        uint8_t value = hyperloglog_get(h, i);
+    uint8_t own[HYPERLOGLOG_REGISTERS];
 
-        registers[i] = value > registers[i] ? value : registers[i];
-    }
+    if (hyperloglog_is_dense(h))
+        unpack(h, own);
+    else
+        memcpy(own, h->sparse_registers, sizeof own);
+    for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i++)
+        registers[i] = own[i] > registers[i] ? own[i] : registers[i];
 }
 
 /* Austin Appleby's MurmurHash64A, with the seed that Redis uses. */
@@ -248,6 +272,11 @@ static uint64_t murmur(struct slice text)
         hash = (hash ^ load_le64(tail)) * MURMUR_FACTOR;
     }
     return fold(fold(hash) * MURMUR_FACTOR);
+}
+
+size_t hyperloglog_quad_of(struct slice element)
+{
+    return quad_offset(murmur(element) % HYPERLOGLOG_REGISTERS);
 }
 
 bool hyperloglog_add(struct hyperloglog *h, struct slice element)
@@ -294,10 +323,14 @@ static double tau(double x)
 uint64_t hyperloglog_estimate(const uint8_t registers[HYPERLOGLOG_REGISTERS])
 {
     const double m = HYPERLOGLOG_REGISTERS, alpha = 0.5 / M_LN2;
-    uint32_t histogram[REGISTER_MASK + 1] = {0};
+    uint32_t lanes[4][REGISTER_MASK + 1] = {0}, *histogram = lanes[0];
 
+    /* Neighbours are often equal, and in one histogram each would wait for the last. */
+#pragma GCC unroll 4
     for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i++)
-        histogram[registers[i]]++;
+        lanes[i % 4][registers[i]]++;
+    for (uint32_t value = 0; value <= REGISTER_MASK; value++)
+        histogram[value] += lanes[1][value] + lanes[2][value] + lanes[3][value];
     double z = m * tau((m - histogram[RANK_BITS + 1]) / m);
     for (int value = RANK_BITS; value > 0; value--)
         z = (z + histogram[value]) / 2;

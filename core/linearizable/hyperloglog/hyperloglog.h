@@ -16,6 +16,7 @@
 
 #define HYPERLOGLOG_REGISTERS 16384u
 #define HYPERLOGLOG_HEADER    16u
+#define HYPERLOGLOG_QUAD      3u /* bytes of four dense registers */
 #define HYPERLOGLOG_DENSE     (HYPERLOGLOG_HEADER + HYPERLOGLOG_REGISTERS * 6 / 8)
 
 /* No valid string is longer. */
@@ -54,7 +55,12 @@ uint8_t hyperloglog_get(const struct hyperloglog *h, uint32_t index);
 bool hyperloglog_add(struct hyperloglog *h, struct slice element);
 bool hyperloglog_raise(struct hyperloglog *h, uint32_t index, uint8_t value);
 
+/* In a dense string, hyperloglog_add() needs only the header, and HYPERLOGLOG_QUAD bytes at this offset. */
+size_t hyperloglog_quad_of(struct slice element);
+
 void hyperloglog_make_dense(struct hyperloglog *h);
+void hyperloglog_assign_dense(struct hyperloglog *h,
+                              const uint8_t registers[HYPERLOGLOG_REGISTERS]);
 void hyperloglog_mark_stale(struct hyperloglog *h);
 void hyperloglog_cache_count(struct hyperloglog *h, uint64_t count);
 
