@@ -1,6 +1,7 @@
 /* Commands that treat a string as an array of bits. Pure. Bit 0 is the most significant bit of the
  * first byte. */
 #include "base/number.h"
+#include "base/popcount.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_call.h"
@@ -144,14 +145,8 @@ static int64_t count_bits(struct data_txn *txn, const struct data_key *key, stru
     size_t at = (size_t)range.start / 8, len;
     int64_t count = 0;
 
-    for (; (len = read_piece(txn, key, range, at, 0, piece)) > 0; at += len) {
-        size_t i = 0;
-
-        for (; i + 8 <= len; i += 8)
-            count += __builtin_popcountll(load_le64(piece + i));
-        for (; i < len; i++)
-            count += __builtin_popcount(piece[i]);
-    }
+    for (; (len = read_piece(txn, key, range, at, 0, piece)) > 0; at += len)
+        count += (int64_t)popcount_bytes(piece, len);
     return count;
 }
 
@@ -234,6 +229,11 @@ void data_cmd_bitpos(struct data_call *call)
 
 enum bitop { BITOP_AND, BITOP_OR, BITOP_XOR, BITOP_NOT, BITOP_COUNT };
 
+static uint64_t apply(enum bitop op, uint64_t a, uint64_t b)
+{
+    return op == BITOP_AND ? a & b : op == BITOP_OR ? a | b : a ^ b;
+}
+
 /* Combine the bytes of one source into the start of `result`. */
 static void combine(struct data_txn *txn, const struct data_key *key, enum bitop op,
                     uint8_t *result)
@@ -241,20 +241,14 @@ static void combine(struct data_txn *txn, const struct data_key *key, enum bitop
     uint8_t piece[DATA_EXTENT];
 
     for (size_t at = 0; at < key->head.size && txn->error == 0; at += sizeof piece) {
-        size_t len = min_u64(key->head.size - at, sizeof piece);
+        size_t len = min_u64(key->head.size - at, sizeof piece), i = 0;
         uint8_t *out = result + at;
 
         data_bytes_read(txn, key, at, len, piece);
-        if (op == BITOP_AND) {
-            for (size_t i = 0; i < len; i++)
-                out[i] &= piece[i];
-        } else if (op == BITOP_OR) {
-            for (size_t i = 0; i < len; i++)
-                out[i] |= piece[i];
-        } else {
-            for (size_t i = 0; i < len; i++)
-                out[i] ^= piece[i];
-        }
+        for (; i + 8 <= len; i += 8)
+            store_le64(out + i, apply(op, load_le64(out + i), load_le64(piece + i)));
+        for (; i < len; i++)
+            out[i] = (uint8_t)apply(op, out[i], piece[i]);
     }
 }
 
