@@ -2,6 +2,7 @@
 #include "core/linearizable/stream/stream_group.h"
 
 #include "base/err.h"
+#include "base/number.h"
 #include "core/linearizable/stream/stream_row.h"
 
 #define GROUP_NUMBERS    6
@@ -468,14 +469,18 @@ bool stream_pending_next(struct stream_group *group, const struct stream_consume
 }
 
 /* The highest value of one half of the ID, by bisection. Each seek that succeeds raises the lower end to
- * the ID that it found. */
+ * the ID that it found. The last delivery is the likeliest answer, so it and its successor are tried first. */
 static void raise_half(struct stream_group *group, bool of_ms, struct stream_id *id)
 {
     uint64_t *low = of_ms ? &id->ms : &id->sequence;
+    uint64_t guess = of_ms ? group->last_id.ms : group->last_id.sequence;
     struct stream_pending found;
 
     for (uint64_t high = UINT64_MAX; *low < high && stream_ok(group->stream);) {
-        uint64_t middle = high - (high - *low) / 2;
+        /* Sequence numbers are small, so a step at most doubles the lower end. */
+        uint64_t middle = guess >= *low && guess <= high
+                              ? max_u64(guess, *low + 1)
+                              : *low + 1 + min_u64(*low, (high - *low - 1) / 2);
         struct stream_id probe = {of_ms ? middle : id->ms, of_ms ? 0 : middle};
 
         if (stream_pending_seek(group, NULL, probe, &found))
