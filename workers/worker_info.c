@@ -197,6 +197,8 @@ bool worker_info_config(void *arg, unsigned i, const char **name, char *value, s
     if (i >= CONF_KEYS)
         return false;
     *name = conf_key_at(i)->key;
+    if (size == 0)
+        return true;
     if (i == CONF_cluster_secret || i == CONF_cluster_secret_alternate ||
         i == CONF_security_requirepass || i == CONF_security_sentinel_password)
         text[0] = 0; /* never shown */

@@ -296,7 +296,7 @@ struct engine {
     /* Report on the compaction of this worker's files. start: ask for it first. */
     void (*compact)(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
 
-    /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. */
+    /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. With size 0, only its name. */
     bool (*config)(void *arg, unsigned i, const char **name, char *value, size_t size);
 };
 

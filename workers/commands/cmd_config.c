@@ -95,24 +95,45 @@ static void offer_number(struct config_reply *r, const char *name, long long n)
     offer(r, name, value);
 }
 
-/* Keys of ours that Redis has under another name. */
-static void offer_alias(struct config_reply *r, const char *name, const char *value)
+/* Keys of ours, and the names that Redis has for them. */
+static const struct fixed aliases[] = {
+    {"durability", "appendfsync"},        {"data_dir", "dir"},
+    {"max_clients", "maxclients"},        {"tracking_table_max_keys", "tracking-table-max-keys"},
+    {"acllog_max_len", "acllog-max-len"}, {"log_level", "loglevel"},
+};
+
+static const char *alias_value(const char *name, const char *value)
 {
-    if (strcmp(name, "durability") == 0)
-        offer(r, "appendfsync", strcmp(value, "never") == 0 ? "no" : value);
-    else if (strcmp(name, "data_dir") == 0)
-        offer(r, "dir", value);
-    else if (strcmp(name, "max_clients") == 0)
-        offer(r, "maxclients", value);
-    else if (strcmp(name, "tracking_table_max_keys") == 0)
-        offer(r, "tracking-table-max-keys", value);
-    else if (strcmp(name, "acllog_max_len") == 0)
-        offer(r, "acllog-max-len", value);
-    else if (strcmp(name, "log_level") == 0)
-        offer(r, "loglevel",
-              strcmp(value, "info") == 0                                  ? "verbose"
-              : strcmp(value, "warn") == 0 || strcmp(value, "error") == 0 ? "warning"
-                                                                          : value);
+    if (strcmp(name, "durability") == 0 && strcmp(value, "never") == 0)
+        return "no";
+    if (strcmp(name, "log_level") != 0)
+        return value;
+    return strcmp(value, "info") == 0                                  ? "verbose"
+           : strcmp(value, "warn") == 0 || strcmp(value, "error") == 0 ? "warning"
+                                                                       : value;
+}
+
+/* Only the values that are wanted are formatted. */
+static void offer_own_keys(struct config_reply *r)
+{
+    const struct engine *e = r->call->engine;
+    const struct fixed *wanted[sizeof aliases / sizeof *aliases];
+    size_t count = 0;
+    const char *name;
+    char value[4096];
+
+    for (size_t i = 0; i < sizeof aliases / sizeof *aliases; i++)
+        if (is_wanted(r->call, aliases[i].value))
+            wanted[count++] = &aliases[i];
+    for (unsigned i = 0; e->config(e->arg, i, &name, value, 0); i++) {
+        if (is_wanted(r->call, name) && strcmp(name, "secret") != 0 &&
+            strcmp(name, "databases") != 0 && e->config(e->arg, i, &name, value, sizeof value))
+            offer(r, name, value);
+        for (size_t k = 0; k < count; k++)
+            if (strcmp(name, wanted[k]->name) == 0 &&
+                e->config(e->arg, i, &name, value, sizeof value))
+                offer(r, wanted[k]->value, alias_value(name, value));
+    }
 }
 
 /* An available database 0 emits no events, and shows the setting of database 1. */
@@ -135,12 +156,9 @@ static bool asks_leader(const struct call *call)
 
 static void offer_database(struct config_reply *r)
 {
-    struct worker_info local;
     char text[DATA_CONFIG_TEXT];
-
-    cmd_get_info(r->call, &local);
     struct data_config config =
-        database_info_get(r->call->engine, r->call->conn, &local, shown_database(r->call)).config;
+        database_info_get(r->call->engine, r->call->conn, NULL, shown_database(r->call)).config;
 
     if (!database_is_linearizable(r->call->conn))
         config = (struct data_config){.events = config.events};
@@ -154,8 +172,6 @@ enum call_result cmd_config_get(struct call *call)
     struct config_reply r = {.call = call};
     const struct engine *e = call->engine;
     const struct activity *a = &call->clients->activity;
-    const char *name;
-    char value[4096];
 
     if (database_info_fetch(call, shown_database(call), asks_leader(call)) == CALL_AGAIN)
         return CALL_AGAIN;
@@ -177,11 +193,7 @@ enum call_result cmd_config_get(struct call *call)
     offer_number(&r, "slowlog-log-slower-than", a->slow_us);
     offer_number(&r, "slowlog-max-len", a->slow_max);
     offer_number(&r, "latency-monitor-threshold", a->spike_ms);
-    for (unsigned i = 0; e->config(e->arg, i, &name, value, sizeof value); i++) {
-        if (strcmp(name, "secret") != 0 && strcmp(name, "databases") != 0)
-            offer(&r, name, value);
-        offer_alias(&r, name, value);
-    }
+    offer_own_keys(&r);
     struct resp_out *out = call_out(call);
     resp_map(out, r.pairs);
     resp_take(out, &r.list);

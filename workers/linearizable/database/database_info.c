@@ -159,7 +159,7 @@ struct group_status database_info_replica(const struct engine *e, const struct w
 {
     struct group_status status = {0};
 
-    if (group_shard(group) == 0)
+    if (group_shard(group) == 0 && local != NULL)
         return local->replicas[group_database(group)];
     e->replica(e->arg, group, &status);
     return status;

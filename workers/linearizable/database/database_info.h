@@ -18,7 +18,7 @@ enum call_result database_info_fetch_shards(struct call *call, database_info_fil
 enum call_result database_info_poll(struct call *call, database_info_filter *asks);
 
 /* The sum of what the leaders have answered to this connection, and of this node's replicas of the other shards. `conn`
- * may be NULL. */
+ * and `local` may be NULL. */
 struct database_info database_info_get(const struct engine *e, const struct conn *conn,
                                        const struct worker_info *local, uint32_t database);
 
