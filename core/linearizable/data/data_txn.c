@@ -473,8 +473,6 @@ static void load_state(struct data_txn *txn)
         return;
     }
     txn->state = (struct data_state){0};
-    if (txn->keyspace->lender != NULL) /* it has no rows */
-        return;
     if (data_txn_get(txn, data_row_space(&key, DATA_SPACE_STATE), &value)) {
         int rc = data_row_decode_state(value, &txn->state);
 
