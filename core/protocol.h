@@ -38,6 +38,8 @@
 #define PROTOCOL_SHARED_READS 10
 /* The first version in which a coordinator tells a shard that its APPLY may wait for a later sync. */
 #define PROTOCOL_LATE_SYNCS 10
+/* The first version in which a row of a collection may hold several items. */
+#define PROTOCOL_PACKED_ITEMS 10
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -4,7 +4,8 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/rand.h"
-#include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/collection/collection_layout.h"
+#include "core/linearizable/collection/rank_row.h"
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_lease.h"
@@ -12,11 +13,7 @@
 #include "core/linearizable/group/group_slots.h"
 #include "core/linearizable/shard/shard_intent.h"
 
-enum {
-    HEAD_KEY = DATA_TABLE_PREFIX + OFFLINE_ID_BYTES,
-    ELEMENT_PREFIX = DATA_TABLE_PREFIX + 8,
-    NODE_HAS_SCORES = 0x80
-};
+enum { HEAD_KEY = DATA_TABLE_PREFIX + OFFLINE_ID_BYTES, ELEMENT_PREFIX = DATA_TABLE_PREFIX + 8 };
 
 /* A value with element rows, by generation. */
 struct value {
@@ -83,7 +80,8 @@ static int survey_head(struct selection *s, struct slice row)
 {
     struct slice name, numbers;
     struct data_head head;
-    uint64_t root = 0;
+    struct collection_layout layout;
+    struct rank_root root;
     int err = data_row_decode_head(row, &head, &name, &numbers);
 
     if (err != 0 || head.generation == 0)
@@ -100,9 +98,9 @@ static int survey_head(struct selection *s, struct slice row)
     case DATA_COLLECTIONS:
         v->is_counted = v->has_tree = true;
         v->missing_items = head.size;
-        v->missing_index_rows = head.type == DATA_LIST ? 0 : head.size;
-        for (int i = 0; i < 3; i++) /* the root is the third number */
-            v->unresolved = varint_take(&numbers, &root) ? weight_of(root) : 1;
+        v->unresolved =
+            collection_layout_decode(&head, numbers, &layout, &root) ? weight_of(root.node) : 1;
+        v->missing_index_rows = layout.index_rows + layout.buckets;
         break;
     case DATA_STREAM: /* nothing counts all rows of its consumer groups */
     case DATA_NONE:
@@ -114,11 +112,10 @@ static int survey_head(struct selection *s, struct slice row)
 /* Leaves and branches differ only in how many numbers an entry has. Its first is an id. */
 static uint64_t weigh_node(struct slice row)
 {
-    uint64_t count = row.data[0] & ~NODE_HAS_SCORES, numbers = 0, id = 0, sum = 0, zigzag;
+    uint64_t numbers = 0, id = 0, sum = 0, zigzag;
+    uint8_t count;
 
-    if (row.data[0] & NODE_HAS_SCORES)
-        row.len -= min_u64(row.len - 1, 10 + count * row.data[row.len - 1]);
-    slice_skip(&row, 1);
+    row = rank_row_entries(row, &count);
     for (struct slice rest = row; varint_take(&rest, &zigzag);)
         numbers++;
     for (uint64_t i = 0; count > 0 && i < numbers && varint_take(&row, &zigzag); i++)
@@ -130,15 +127,20 @@ static uint64_t weigh_node(struct slice row)
 static void survey_element(struct value *v, struct slice key, struct slice row)
 {
     struct slice suffix = slice_of(key.data + ELEMENT_PREFIX, key.len - ELEMENT_PREFIX);
-    unsigned kind = v->has_tree ? suffix.data[0] & 0xf0 : COLLECTION_ITEM;
+    struct collection_items items;
 
-    v->missing_items -=
-        kind == COLLECTION_ITEM ? data_element_count((struct data_row){key, row}) : 0;
-    v->missing_index_rows -= kind == COLLECTION_INDEX;
+    if (!v->has_tree) {
+        v->missing_items -= data_element_count((struct data_row){key, row});
+        return;
+    }
+    unsigned kind = suffix.data[0] & 0xf0;
+
+    v->missing_index_rows -= kind == COLLECTION_INDEX || kind == COLLECTION_BUCKET;
     if (kind == COLLECTION_NODE)
-        v->unresolved += weigh_node(row);
-    if (v->has_tree && (kind == COLLECTION_NODE || kind == COLLECTION_ITEM))
-        v->unresolved -= weight_of(load_be(suffix.data + 1, suffix.len - 1));
+        v->unresolved += weigh_node(row) - weight_of(load_be(suffix.data + 1, suffix.len - 1));
+    collection_layout_open_row(suffix, row, &items);
+    for (uint64_t id; collection_layout_next_item(&items, &id, &row); v->missing_items--)
+        v->unresolved -= weight_of(id);
 }
 
 static int survey_lease(struct selection *s, uint64_t id, struct slice row)

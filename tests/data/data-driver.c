@@ -210,6 +210,7 @@ int main(int argc, char **argv)
             words[i] = read_argument();
         /* Without a leader, the commands write the old formats. */
         d.db.leader.keyspace.leader = done >= COUNT_FROM ? &leader : NULL;
+        d.db.leader.keyspace.packs = done >= 2 * COUNT_FROM;
         run(&d, (uint32_t)count, words);
         for (size_t i = 0; i < count; i++)
             free((void *)words[i].data);

@@ -87,6 +87,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     for (unsigned done = 1; rest.len > 0 && done <= MAX_COMMANDS; done++) {
         /* Without a leader, the commands write the old formats. */
         db.leader.keyspace.leader = size % 3 != 0 || done > size % 16 ? &leader : NULL;
+        db.leader.keyspace.packs = size % 5 != 0 || done > size % 16;
         run_line(&db, &rest, &reply);
         db.leader.now_ms += STEP_MS;
         leader.now_ms += STEP_MS;

@@ -2,11 +2,9 @@
  * row and element rows. Pure. */
 #include "base/number.h"
 #include "core/linearizable/collection/collection_impl.h"
-#include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/collection/packed_row.h"
 #include "core/linearizable/collection/rank_probe.h"
-#include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_lender.h"
-#include "core/linearizable/data/data_request.h"
 
 /* What reading an inline item counts as read besides its bytes, like a row's key. */
 #define INLINE_READ_COST 24
@@ -79,143 +77,59 @@ static void lent_remove(struct collection *c, uint64_t rank, uint64_t count)
     item_batch_free(&batch);
 }
 
-/* Item rows and index rows. */
+/* Element rows. */
 
-struct slice data_member_index_row(struct data_row_key *key, const struct data_state *state,
-                                   const struct data_head *head, struct slice member)
+double collection_guess_score(struct slice item)
 {
-    collection_row_key_in(key, state->epoch, head->generation, COLLECTION_INDEX, 0);
-    return data_row_add_id(key, hash128_seed(member.data, member.len, state->seed));
-}
-
-struct slice data_member_item_row(struct data_row_key *key, const struct data_state *state,
-                                  const struct data_head *head, struct slice index_value)
-{
-    uint64_t id;
-
-    return varint_take(&index_value, &id) && index_value.len == 0
-               ? collection_row_key_in(key, state->epoch, head->generation, COLLECTION_ITEM, id)
-               : slice_of(NULL, 0);
-}
-
-double collection_guess_score(struct slice item_row)
-{
-    uint64_t bits =
-        item_row.len >= sizeof bits ? load_le64(item_row.data + item_row.len - sizeof bits) : 0;
+    uint64_t bits = item.len >= sizeof bits ? load_le64(item.data + item.len - sizeof bits) : 0;
     double score;
 
     memcpy(&score, &bits, sizeof score);
     return score;
 }
 
-__attribute__((flatten)) static inline bool take_root(struct slice *rest, uint64_t *last_item,
-                                                      struct rank_root *root)
+/* The member that an item's leaf should hold, or NULL. */
+static const struct slice *leaf_member(const struct collection *c, const struct item *item)
 {
-    return varint_take(rest, last_item) && varint_take(rest, &root->last_node) &&
-           varint_take(rest, &root->node) && varint_take(rest, &root->height);
+    return has_type(c, DATA_ZSET) && c->txn->keyspace->packs &&
+                   item->member.len <= RANK_MEMBER_BYTES
+               ? &item->member
+               : NULL;
 }
 
-struct rank_root collection_guess_root(struct slice inline_value)
-{
-    struct rank_root root = {0};
-    uint64_t last_item;
-
-    return take_root(&inline_value, &last_item, &root) && root.height <= RANK_TREE_HEIGHT
-               ? root
-               : (struct rank_root){0};
-}
-
-static struct slice index_key(struct data_row_key *key, const struct collection *c,
-                              struct slice member)
-{
-    return data_member_index_row(key, &c->txn->state, &c->key.head, member);
-}
-
-__attribute__((always_inline)) static inline void read_item(struct collection *c, uint64_t id,
-                                                            struct item *item)
-{
-    struct data_row_key key;
-    struct slice value;
-
-    if (data_txn_read(c->txn, item_key(&key, c, id), &value)) {
-        c->read_id = id;
-        c->read_bytes = value.len;
-        if (take_item(c, &value, item) && value.len == 0)
-            return;
-    }
-    fail_corrupt(c);
-    *item = (struct item){0};
-}
-
-struct item collection_read_row(struct collection *c, uint64_t id)
-{
-    struct item item;
-
-    read_item(c, id, &item);
-    return item;
-}
-
-/* Before an item row is deleted or replaced. */
-static void uncount_item(struct collection *c, uint64_t id)
-{
-    struct data_row_key key;
-
-    if (data_count_has_item(&c->key.head, id))
-        data_count_adjust(
-            &c->key.head.bytes,
-            id == c->read_id ? c->read_bytes : data_txn_row_size(c->txn, item_key(&key, c, id)), 0);
-    c->read_id = 0;
-}
-
-static void write_item(struct collection *c, uint64_t id, struct item item)
-{
-    struct data_row_key key;
-    struct encoded encoded;
-
-    encode(c, item, &encoded);
-    data_txn_put(c->txn, item_key(&key, c, id), encoded.parts, 4);
-    if (data_count_has_item(&c->key.head, id))
-        c->key.head.bytes += encoded.len;
-    c->changed = true;
-}
-
-/* Write the rows of a new item, and return its id. The caller puts that into the tree. */
+/* Store and index a new item, and return its id. The caller puts that into the tree. */
 static uint64_t add_item(struct collection *c, struct item item)
 {
-    uint64_t id = ++c->last_item;
+    uint64_t id = collection_items_add(c, item);
 
-    write_item(c, id, item);
-    if (!has_type(c, DATA_LIST)) {
-        uint8_t bytes[VARINT_MAX];
-        struct slice parts[] = {slice_of(bytes, (size_t)(varint_store(bytes, id) - bytes)),
-                                item.member};
-        bool with_member =
-            has_type(c, DATA_SET) && c->txn->state.counts && item.member.len <= DATA_INDEXED_MEMBER;
-        struct data_row_key key;
-
-        data_txn_put(c->txn, index_key(&key, c, item.member), parts, 1 + with_member);
-    }
     c->key.head.size++;
+    if (!has_type(c, DATA_LIST))
+        collection_index_add(c, item.member, id);
     return id;
 }
 
 static void insert_row(struct collection *c, uint64_t rank, struct item item)
 {
-    rank_tree_insert(&c->tree, rank, add_item(c, item), tree_score(c, &item));
+    rank_tree_insert_member(&c->tree, rank, add_item(c, item), tree_score(c, &item),
+                            leaf_member(c, &item));
 }
 
 static void delete_item(struct collection *c, uint64_t id)
 {
-    struct data_row_key key;
+    struct item item;
 
-    if (!has_type(c, DATA_LIST))
-        data_txn_delete(c->txn, index_key(&key, c, collection_read_row(c, id).member));
-    uncount_item(c, id);
-    data_txn_delete(c->txn, item_key(&key, c, id));
+    c->key.head.size--;
+    if (!has_type(c, DATA_LIST)) {
+        collection_items_read(c, id, &item);
+        collection_index_remove(c, item.member, id);
+    }
+    collection_items_replace(c, id, NULL);
 }
 
 static void remove_rows(struct collection *c, uint64_t rank, uint64_t count)
 {
+    uint64_t left = stored_size(c) - count;
+
     if (collection_trimmed_applies(c, count)) {
         collection_trimmed_add(c, rank, count);
     } else {
@@ -223,32 +137,37 @@ static void remove_rows(struct collection *c, uint64_t rank, uint64_t count)
 
         if (count > 1)
             collection_expect(c, rank, count, false);
-        rank_probe_begin(&probe, &c->tree, &c->key.head);
+        rank_probe_begin_items(&probe, &c->tree, &c->key.head, &c->layout);
+        probe.removes = true;
         for (uint64_t i = 0; i < count && collection_ok(c); i++)
             delete_item(c, rank_probe_at(&c->tree, rank + i));
         rank_probe_end(&probe);
     }
     rank_tree_remove(&c->tree, rank, count);
-    c->key.head.size -= count;
+    c->key.head.size = left;
     c->changed = true;
 }
 
-static void open_tree(struct collection *c, struct rank_root root)
+static void open_rows(struct collection *c, struct rank_root root)
 {
+    if (c->txn->keyspace->packs && c->layout.first_packed == 0)
+        c->layout.first_packed = c->layout.last_item + 1;
     rank_tree_open(&c->tree, c->txn, c->key.head.generation, !has_type(c, DATA_LIST), root);
     c->read_id = 0;
-    c->tree.scored = has_type(c, DATA_ZSET) ? c->txn->state.counts : collection_has_expiries(c);
+    c->tree.scored = has_type(c, DATA_ZSET) ? c->txn->state.counts || c->layout.first_packed != 0
+                                            : collection_has_expiries(c);
 }
 
-/* Move the inline items to rows. The item of rank r gets the id r + 1. */
+/* Move the inline items to rows. */
 static void spill(struct collection *c)
 {
     struct slice rest = slice_of(c->key.inline_value, c->key.inline_len);
     struct item item;
 
     data_key_new_generation(c->txn, &c->key);
-    c->key.head.size = c->last_item = 0;
-    open_tree(c, (struct rank_root){0});
+    c->key.head.size = 0;
+    c->layout = (struct collection_layout){0};
+    open_rows(c, (struct rank_root){0});
     while (take_item(c, &rest, &item))
         insert_row(c, stored_size(c), item);
 }
@@ -290,12 +209,12 @@ static bool load(struct collection *c)
 {
     if (is_inline(c))
         return collection_inline_load(c);
-    struct rank_root root = {.size = stored_size(c)};
-    struct slice rest = slice_of(c->key.inline_value, c->key.inline_len);
-    bool whole = take_root(&rest, &c->last_item, &root) && rest.len == 0;
+    struct rank_root root;
+    bool valid = collection_layout_decode(
+        &c->key.head, slice_of(c->key.inline_value, c->key.inline_len), &c->layout, &root);
 
-    open_tree(c, root);
-    return whole && root.size > 0 && root.size <= c->last_item && c->last_item <= INT64_MAX;
+    open_rows(c, root);
+    return valid;
 }
 
 enum data_type collection_open_any(struct data_txn *txn, struct slice name, struct collection *c)
@@ -366,6 +285,7 @@ void collection_save(struct collection *c, const char *event)
         hash_expiry_save(c);
     if (c->changed && !is_inline(c) && collection_inline_has_room(c))
         rebuild(c, 0, stored_size(c), 0);
+    packed_row_flush(c->txn);
     if (!c->changed || !collection_ok(c))
         return;
     c->changed = false;
@@ -379,15 +299,10 @@ void collection_save(struct collection *c, const char *event)
         return;
     }
     if (!is_inline(c)) {
-        const struct rank_root *root = &c->tree.root;
-        const uint64_t fields[] = {c->last_item, root->last_node, root->node, root->height};
-        uint8_t *p = c->key.inline_value;
-
-        ASSERT(root->size == stored_size(c));
+        ASSERT(c->tree.root.size == stored_size(c));
         rank_tree_flush(&c->tree);
-        for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
-            p = varint_store(p, fields[i]);
-        c->key.inline_len = (size_t)(p - c->key.inline_value);
+        c->key.inline_len =
+            collection_layout_encode(&c->layout, &c->tree.root, c->key.inline_value);
     }
     data_key_save(c->txn, &c->key);
     notify(c, event);
@@ -416,15 +331,20 @@ static bool is_recorded(const struct collection *c)
     return data_change_is_on(c->txn) && !c->unrecorded;
 }
 
-static struct item read_rank(struct collection *c, uint64_t rank)
+/* The caller has begun a probe. */
+__attribute__((always_inline)) static inline void read_rank(struct collection *c, uint64_t rank,
+                                                            struct item *item)
 {
-    struct rank_probe probe;
-    struct item item;
+    uint64_t id = rank_probe_at(&c->tree, rank);
+    const struct rank_node *leaf = &c->tree.path[0];
+    size_t at = rank - c->tree.leaf_rank;
 
-    rank_probe_begin(&probe, &c->tree, &c->key.head);
-    read_item(c, rank_probe_at(&c->tree, rank), &item);
-    rank_probe_end(&probe);
-    return item;
+    if (id != 0 && has_type(c, DATA_ZSET) && rank_tree_member(leaf, at, &item->member)) {
+        *item = (struct item){item->member, .score = leaf->entries[at].score};
+        data_txn_charge(c->txn, INLINE_READ_COST + item->member.len);
+    } else {
+        collection_items_read(c, id, item);
+    }
 }
 
 struct item collection_at(struct collection *c, uint64_t rank)
@@ -435,8 +355,14 @@ struct item collection_at(struct collection *c, uint64_t rank)
         return item;
     if (is_lent(c))
         return lent_at(c, rank);
-    if (!is_inline(c))
-        return read_rank(c, rank);
+    if (!is_inline(c)) {
+        struct rank_probe probe;
+
+        rank_probe_begin_items(&probe, &c->tree, &c->key.head, &c->layout);
+        read_rank(c, rank, &item);
+        rank_probe_end(&probe);
+        return item;
+    }
     item = collection_inline_at(c, rank);
     data_txn_charge(c->txn, INLINE_READ_COST + item.member.len + item.value.len);
     data_txn_pause(c->txn);
@@ -459,13 +385,13 @@ void collection_reply(struct collection *c, uint64_t rank, uint64_t count, bool 
     item_reply_array(reply, form, count);
     collection_expect(c, rank, count, reverse);
     if (has_rows)
-        rank_probe_begin(&probe, &c->tree, &c->key.head);
+        rank_probe_begin_items(&probe, &c->tree, &c->key.head, &c->layout);
     for (uint64_t i = 0; i < count && collection_ok(c); i++) {
         uint64_t at = reverse ? rank + count - 1 - i : rank + i;
         struct item item;
 
         if (has_rows)
-            read_item(c, rank_probe_at(&c->tree, at), &item);
+            read_rank(c, at, &item);
         else
             item = collection_at(c, at);
         if (form == ITEM_MEMBER)
@@ -537,10 +463,11 @@ void collection_overwrite(struct collection *c, uint64_t id, struct item item)
 {
     if (!collection_ok(c) || (is_inline(c) && collection_inline_splice(c, id - 1, 1, &item)))
         return;
-    if (is_inline(c))
+    if (is_inline(c)) {
         spill(c);
-    uncount_item(c, id);
-    write_item(c, id, item);
+        id = rank_tree_at(&c->tree, id - 1);
+    }
+    collection_items_replace(c, id, &item);
 }
 
 void collection_replace(struct collection *c, uint64_t rank, struct slice member)
@@ -580,7 +507,11 @@ static bool entry_is_before(void *context, struct rank_entry *entry)
         return true;
     if (__builtin_isnan(item.score) ||
         (search->before != NULL && !__builtin_islessgreater(item.score, search->score))) {
-        read_item(search->c, entry->first, &item);
+        const struct rank_node *leaf = &search->c->tree.path[0];
+        size_t at = ((uintptr_t)entry - (uintptr_t)leaf->entries) / sizeof *entry;
+
+        if (at > RANK_TREE_LEAF || !rank_tree_member(leaf, at, &item.member))
+            collection_items_read(search->c, entry->first, &item);
         entry->score = item.score;
     }
     return item_is_before(search, &item);
@@ -639,38 +570,23 @@ static uint64_t place_of(struct collection *c, struct item item, uint64_t id)
 static void insert_by_score(struct collection *c, uint64_t id, struct item item)
 {
     struct search search = {c, item.score, sorts_before, .context = &item};
+    struct rank_edit edit = {1, id, item.score, entry_is_before, &search, leaf_member(c, &item)};
 
-    if (!rank_tree_edit(&c->tree, &(struct rank_edit){1, id, item.score, entry_is_before, &search}))
-        rank_tree_insert(&c->tree, run_search(&search), id, item.score);
+    if (!rank_tree_edit(&c->tree, &edit))
+        rank_tree_insert_member(&c->tree, run_search(&search), id, item.score, edit.member);
 }
 
 /* Access by member. */
 
 uint64_t collection_find_id(struct collection *c, struct slice member, struct item *item)
 {
-    struct data_row_key key, other;
-    struct slice value;
-
     ASSERT(!has_type(c, DATA_LIST));
     if (is_inline(c))
         return data_txn_charge(c->txn, c->key.inline_len) && data_txn_pause(c->txn)
                    ? collection_inline_find(c, member, item)
                    : 0;
     /* Hashing the member is work, even if no row is found. */
-    if (!data_txn_charge(c->txn, member.len) ||
-        !data_txn_read(c->txn, index_key(&key, c, member), &value))
-        return 0;
-    uint64_t id = take_id(c, &value);
-    if (value.len > 0)
-        *item = (struct item){.member = slice_of(value.data, value.len)};
-    else
-        read_item(c, id, item);
-    if (!slice_equal(item->member, member)) {
-        bool collision = slice_equal(index_key(&other, c, item->member), data_row_slice(&key));
-
-        data_txn_fail(c->txn, collision ? -ERR_EXISTS : -ERR_CORRUPT);
-    }
-    return collection_ok(c) ? id : 0;
+    return data_txn_charge(c->txn, member.len) ? collection_index_find(c, member, item) : 0;
 }
 
 bool collection_find(struct collection *c, struct slice member, struct item *item)
@@ -760,12 +676,10 @@ void collection_rescore(struct collection *c, double old_score, struct item item
         collection_insert_item(c, place_of(c, item, 0), item);
         return;
     }
-    /* The searches read other items. */
-    uncount_item(c, id);
     if (!rank_tree_edit(&c->tree, &(struct rank_edit){-1, id, .score = old_score}))
         rank_tree_remove(&c->tree, rank_of(c, id, item.member, old_score), 1);
+    collection_items_replace(c, id, &item);
     insert_by_score(c, id, item);
-    write_item(c, id, item);
 }
 
 void collection_add(struct collection *c, struct item item)

@@ -9,8 +9,8 @@
 #ifndef CLOCKWISE_CORE_COLLECTION_COLLECTION_H
 #define CLOCKWISE_CORE_COLLECTION_COLLECTION_H
 
+#include "core/linearizable/collection/collection_layout.h"
 #include "core/linearizable/collection/item.h"
-#include "core/linearizable/collection/rank_tree.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_change.h"
 
@@ -33,9 +33,10 @@ struct collection {
     bool stale_times; /* collection_save() must find the first and the last expiry of the fields */
     int8_t direction; /* for the lender's `put` */
     uint64_t expired; /* fields that are stored after the last rank (hash_expiry.h) */
-    uint64_t last_item;
+    struct collection_layout layout;
     uint64_t found;               /* the id of the item that collection_find() has found last */
     uint64_t read_id, read_bytes; /* of the item row that was read last, or 0 */
+    uint64_t streak;              /* of the item rows before it whose ids were consecutive */
     struct rank_tree tree;
     uint16_t offsets[COLLECTION_INLINE_ITEMS + 1]; /* of the inline items, and of their end */
 };
@@ -154,15 +155,7 @@ static inline void collection_count_stored(const struct collection *c, struct it
     data_txn_count_stored(c->txn, item.member.len + item.value.len);
 }
 
-/* The keys of the two rows that a lookup of a member reads, in a collection with this head. The second follows from the
- * value of the first, and is empty if that is malformed or has the member. */
-struct slice data_member_index_row(struct data_row_key *key, const struct data_state *state,
-                                   const struct data_head *head, struct slice member);
-struct slice data_member_item_row(struct data_row_key *key, const struct data_state *state,
-                                  const struct data_head *head, struct slice index_value);
-
-/* For prefetching in a sorted set with element rows. A malformed row gives any score, or an empty tree. */
-double collection_guess_score(struct slice item_row);
-struct rank_root collection_guess_root(struct slice inline_value);
+/* For prefetching in a sorted set. Malformed bytes give any score. */
+double collection_guess_score(struct slice item);
 
 #endif

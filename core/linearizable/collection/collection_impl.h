@@ -5,7 +5,6 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/collection/collection.h"
-#include "core/linearizable/collection/collection_row.h"
 
 static inline bool is_inline(const struct collection *c)
 {
@@ -104,30 +103,31 @@ static inline bool take_item(const struct collection *c, struct slice *rest, str
     return !__builtin_isnan(item->score);
 }
 
-/* Item rows and index rows. */
+/* collection_items.c: the items in element rows. A change counts their bytes. */
 
-static inline struct slice item_key(struct data_row_key *key, const struct collection *c,
-                                    uint64_t id)
-{
-    return collection_row_key(key, c->txn, c->key.head.generation, COLLECTION_ITEM, id);
-}
+void collection_items_read(struct collection *c, uint64_t id, struct item *item);
 
-/* The item id in an index row. *value becomes the member, or empty if only the item row has that. */
-static inline uint64_t take_id(struct collection *c, struct slice *value)
-{
-    uint64_t id = 0;
+/* Returns the item's id. */
+uint64_t collection_items_add(struct collection *c, struct item item);
 
-    if (!varint_take(value, &id) || (value->len > 0 && !has_type(c, DATA_SET)))
-        fail_corrupt(c);
-    return id;
-}
+/* Without an item it deletes. Returns the old length, or perhaps 0 if that is not counted. */
+size_t collection_items_replace(struct collection *c, uint64_t id, const struct item *item);
+
+/* collection_index.c: the item ids of members. The head's size must have changed before the index does. */
+
+/* Returns 0 if the member is absent. */
+uint64_t collection_index_find(struct collection *c, struct slice member, struct item *item);
+void collection_index_add(struct collection *c, struct slice member, uint64_t id);
+void collection_index_remove(struct collection *c, struct slice member, uint64_t id);
+
+/* Set *hash to the first one in the index from *hash on, and return its item id, or 0. A bucket gives 56 bits of it, then zeros. */
+uint64_t collection_index_seek(struct collection *c, struct hash128 *hash);
 
 /* collection.c: the stored items. These see expired fields, and record nothing. In an inline collection, an item's id is
  * its rank + 1. */
 
 /* Returns 0 if the member is absent. */
 uint64_t collection_find_id(struct collection *c, struct slice member, struct item *item);
-struct item collection_read_row(struct collection *c, uint64_t id);
 void collection_insert_item(struct collection *c, uint64_t rank, struct item item);
 void collection_remove_items(struct collection *c, uint64_t rank, uint64_t count);
 void collection_overwrite(struct collection *c, uint64_t id, struct item item);

@@ -9,18 +9,28 @@
  *   sorted set   length, member, score(8, IEEE 754, little-endian)
  *
  * A small collection has generation 0, and its inline value is its items in order. The inline value of
- * any other is the numbers last item id, last node id, root node id and height, and it has these
- * element rows:
+ * any other is the numbers last item id, last node id, root node id and height. A *packed* collection, which needs
+ * PROTOCOL_PACKED_ITEMS, has four more: the next item id at the time when it became packed, the first id in a page or 0, and the
+ * numbers of buckets and of index rows. collection_layout.h reads them, and these element rows:
  *
  *   row     suffix                     value
  *   node    0x10 + n, node id(n)       see below
  *   item    0x20 + n, item id(n)       one item
+ *   page    0x20 + n, item id(n), 0x00 slots(1), a length(1) for each slot, their items; only if it is packed
  *   index   0x30, member hash(16)      item id; lists have no index
  *   trimmed 0x40 + n, item id(n)       1 to 256 item ids
+ *   bucket  0x50 + n, number(n)        entries: member hash(7), item id; only if it is packed
  *
  * An id is big-endian without leading zero bytes. Ids start at 1 and rise. No row key contains a member,
  * so members can have any length. The hash is XXH3-128 with the database's seed, and every lookup compares
  * the member. The top 53 bits of the hash are the member's position for HSCAN, SSCAN and ZSCAN.
+ *
+ * PAGE. Page k has a slot for each id from 32k on, and its key has the id 32k + 31. A slot of length 0 is empty. An item is
+ * either in its page or in an item row. A page without items has no row.
+ *
+ * BUCKET. An entry has the top 56 bits of the hash, little-endian. They are unique among the entries, which have no order.
+ * A member has either an entry in the bucket for its hash, or an index row. Buckets are numbered from 1, and each has a row.
+ * No page or bucket exceeds 512 bytes.
  *
  * INDEX. The item id in a set may be followed by the member, if that has at most
  * DATA_INDEXED_MEMBER bytes. A lookup then needs no item row. Backups have only the id.
@@ -46,7 +56,14 @@
  *   base(8), a difference(width) for each entry, shift(1), width(1)
  *
  * These are little-endian. The score of an entry's first item has the bits base ^ difference << shift. NaN means that
- * only the item row has it. Backups have no scores in nodes, so that earlier releases can restore them. */
+ * only the item row has it. Backups have no scores in nodes, so that earlier releases can restore them.
+ *
+ * A leaf with scores in a packed sorted set may have copies of members. Then 0x40 is added too, and the row ends with
+ *
+ *   for each entry: 0, or length + 1 (1) and a member of up to 40 bytes; the length of all that(2, little-endian)
+ *
+ * A backup has such a leaf whole. Its id may have the top bit, then 31 bits that sort like its first score did, and then its
+ * number. So the leaves of a range are neighbours on disk. */
 #ifndef CLOCKWISE_CORE_COLLECTION_COLLECTION_ROW_H
 #define CLOCKWISE_CORE_COLLECTION_COLLECTION_ROW_H
 
@@ -59,10 +76,11 @@ enum collection_row {
     COLLECTION_NODE = 0x10,
     COLLECTION_ITEM = 0x20,
     COLLECTION_INDEX = 0x30,
-    COLLECTION_TRIMMED = 0x40
+    COLLECTION_TRIMMED = 0x40,
+    COLLECTION_BUCKET = 0x50
 };
 
-/* The key of a node or an item. With COLLECTION_INDEX and id 0, the prefix of the index rows. */
+/* The key of a node, an item row or a bucket. With COLLECTION_INDEX and id 0, the prefix of the index rows. */
 static inline struct slice collection_row_key_in(struct data_row_key *key, uint64_t epoch,
                                                  uint64_t generation, enum collection_row kind,
                                                  uint64_t id)
@@ -79,6 +97,13 @@ static inline struct slice collection_row_key(struct data_row_key *key, const st
                                               uint64_t id)
 {
     return collection_row_key_in(key, txn->state.epoch, generation, kind, id);
+}
+
+static inline struct slice collection_row_index_key(struct data_row_key *key, uint64_t epoch,
+                                                    uint64_t generation, struct hash128 hash)
+{
+    collection_row_key_in(key, epoch, generation, COLLECTION_INDEX, 0);
+    return data_row_add_id(key, hash);
 }
 
 #endif

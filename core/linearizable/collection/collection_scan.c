@@ -1,18 +1,13 @@
 /* The pages of HSCAN, SSCAN and ZSCAN. Pure. */
 #include "base/number.h"
 #include "core/linearizable/collection/collection_impl.h"
+#include "core/linearizable/collection/rank_probe.h"
 #include "core/linearizable/data/data_lender.h"
-#include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_scan.h"
 
 #include <stdlib.h>
 
 #define UNINDEXED_PAGES 256
-
-static struct slice index_prefix(struct data_row_key *key, const struct collection *c)
-{
-    return collection_row_key(key, c->txn, c->key.head.generation, COLLECTION_INDEX, 0);
-}
 
 /* An inline item has the position of its index row, so a cursor stays valid when the collection moves. */
 uint64_t collection_scan_position(const struct collection *c, struct slice member)
@@ -48,22 +43,67 @@ static uint64_t scan_unindexed(struct collection *c, uint64_t cursor, uint64_t c
     return end % DATA_SCAN_END;
 }
 
-static bool probe_indexed_item(struct data_txn *dry, const void *c, struct data_row row)
+struct index_scan {
+    struct data_lookahead lookahead;
+    const struct collection *c;
+    struct hash128 from;
+    uint64_t left;
+};
+
+static bool probe_index_row(struct data_txn *dry, const void *context, struct data_row row)
 {
+    const struct collection *c = context;
     struct data_row_key key;
     uint64_t id;
 
     if (varint_take(&row.value, &id))
-        data_txn_read(dry, item_key(&key, c, id), &row.value);
+        data_txn_read(dry,
+                      collection_row_key(&key, dry, c->key.head.generation, COLLECTION_ITEM, id),
+                      &row.value);
     return true;
+}
+
+static void probe_index(struct data_txn *txn, const void *lookahead)
+{
+    const struct index_scan *scan = lookahead;
+    const struct collection *c = scan->c;
+    uint64_t generation = c->key.head.generation, at = scan->from.high, hash, id;
+    struct data_row_key key;
+
+    collection_row_index_key(&key, txn->state.epoch, generation, scan->from);
+    if (c->layout.index_rows > 0)
+        data_probe_rows(txn, &(struct data_row_loop){.from = &key,
+                                                     .prefix_len = key.len - sizeof scan->from,
+                                                     .left = scan->left,
+                                                     .dry_run = probe_index_row,
+                                                     .context = c});
+    for (uint64_t seen = 0;
+         c->layout.buckets > 0 && seen <= scan->left && data_probe_is_allowed(txn);) {
+        uint64_t path = collection_layout_path(c->layout.buckets, at);
+        uint8_t copy[COLLECTION_PACKED_BYTES];
+        struct slice rest;
+
+        collection_row_key(&key, txn, generation, COLLECTION_BUCKET,
+                           collection_layout_bucket(path));
+        if (!data_probe_get(txn, data_row_slice(&key), &rest) || rest.len > sizeof copy) {
+            seen += 1 + stored_size(c) / c->layout.buckets;
+            rest.len = 0;
+        }
+        slice_copy(copy, rest);
+        for (rest.data = copy; collection_layout_next_entry(&rest, &hash, &id); seen += hash >= at)
+            if (hash >= at)
+                rank_probe_item(txn, generation, &c->layout, id);
+        if ((at = collection_layout_path_end(path)) == 0)
+            break;
+    }
 }
 
 uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
                          struct item_batch *batch)
 {
     uint64_t bytes_before = c->txn->bytes_read;
-    struct data_row_key table, from;
-    struct data_row row;
+    struct index_scan scan = {.c = c, .from.high = cursor << DATA_SCAN_SHIFT, .left = count};
+    struct item item;
 
     if (collection_size(c) == 0)
         return 0;
@@ -76,37 +116,25 @@ uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
         return scan_unindexed(c, cursor, count, batch);
     if (cursor >= DATA_SCAN_END)
         return 0;
-    struct slice prefix = index_prefix(&table, c);
-    index_prefix(&from, c);
-    data_row_add_number(&from, cursor << DATA_SCAN_SHIFT, 8);
-    for (uint64_t seen = 0; data_txn_seek(c->txn, prefix, data_row_slice(&from), &row); seen++) {
-        if (row.key.len != prefix.len + sizeof(struct hash128)) {
-            fail_corrupt(c);
-            break;
-        }
-        uint64_t position =
-            __builtin_bswap64(load_le64(row.key.data + prefix.len)) >> DATA_SCAN_SHIFT;
+    data_lookahead_begin(c->txn, &scan.lookahead, probe_index);
+    uint64_t next = 0;
+
+    for (uint64_t seen = 0, id; (id = collection_index_seek(c, &scan.from)) != 0; seen++) {
+        uint64_t position = scan.from.high >> DATA_SCAN_SHIFT;
 
         /* A cursor cannot point between two members with the same position. */
-        if (data_scan_is_full(c->txn, seen, count, bytes_before) && position > cursor)
-            return position;
+        if (data_scan_is_full(c->txn, seen, count, bytes_before) && position > cursor) {
+            next = position;
+            break;
+        }
         cursor = position;
-        /* Reading the item invalidates the host's cursor, so each round seeks past the last key. */
-        from.len = 0;
-        data_row_add_bytes(&from, row.key);
-        data_row_add_number(&from, 0, 1);
-        struct data_row_loop loop = {.from = &from,
-                                     .prefix_len = prefix.len,
-                                     .left = count - min_u64(seen, count),
-                                     .dry_run = probe_indexed_item,
-                                     .context = c};
-
-        data_row_loop_begin(c->txn, &loop);
-        struct item item = collection_read_row(c, take_id(c, &row.value));
-
-        data_lookahead_end(c->txn, &loop.lookahead);
+        scan.left = count - min_u64(seen, count);
+        collection_items_read(c, id, &item);
         if (collection_ok(c) && !is_expired(c, &item))
             item_batch_add(c->txn, batch, item);
+        if (++scan.from.low == 0 && ++scan.from.high == 0)
+            break;
     }
-    return 0;
+    data_lookahead_end(c->txn, &scan.lookahead);
+    return next;
 }

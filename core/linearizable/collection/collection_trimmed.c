@@ -2,9 +2,8 @@
  * background step deletes their rows. Pure. */
 #include "base/number.h"
 #include "core/linearizable/collection/collection_impl.h"
-#include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/collection/packed_row.h"
 #include "core/linearizable/collection/rank_probe.h"
-#include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_probe.h"
 
 #define IDS_PER_ROW   256
@@ -43,45 +42,40 @@ void collection_trimmed_add(struct collection *c, uint64_t rank, uint64_t count)
 
 struct trimmed_items {
     struct data_lookahead lookahead;
-    uint64_t generation;
+    const struct collection *list;
     const struct slice *ids;
 };
 
 static void probe_items(struct data_txn *txn, const void *lookahead)
 {
     const struct trimmed_items *items = lookahead;
-    struct slice ids = *items->ids, value;
-    struct data_row_key key;
+    struct slice ids = *items->ids;
 
     for (uint64_t id; varint_take(&ids, &id);)
-        data_probe_get(txn, collection_row_key(&key, txn, items->generation, COLLECTION_ITEM, id),
-                       &value);
+        rank_probe_item(txn, items->list->key.head.generation, &items->list->layout, id);
 }
 
 /* Returns the ids that are left. */
-static struct slice delete_items(struct data_txn *txn, struct data_head *head, struct slice ids,
-                                 uint64_t *most)
+static struct slice delete_items(struct collection *list, struct slice ids, uint64_t *most)
 {
-    struct trimmed_items items = {.generation = head->generation, .ids = &ids};
+    struct trimmed_items items = {.list = list, .ids = &ids};
+    struct data_txn *txn = list->txn;
+    struct item item;
 
     data_lookahead_begin(txn, &items.lookahead, probe_items);
     for (uint64_t bytes = 0, id; ids.len > 0 && *most > 0 && bytes < RECLAIM_BYTES; --*most) {
-        struct data_row_key key;
-
         if (!varint_take(&ids, &id)) {
-            data_txn_fail(txn, -ERR_CORRUPT);
+            fail_corrupt(list);
             break;
         }
-        size_t len = data_txn_row_size(
-            txn, collection_row_key(&key, txn, head->generation, COLLECTION_ITEM, id));
+        collection_items_read(list, id, &item);
+        size_t len = collection_items_replace(list, id, NULL);
 
-        if (data_count_has_item(head, id))
-            data_count_adjust(&head->bytes, len, 0);
-        data_txn_delete(txn, data_row_slice(&key));
         txn->reclaimed_bytes += len;
         bytes += len;
     }
     data_lookahead_end(txn, &items.lookahead);
+    packed_row_flush(txn);
     return ids;
 }
 
@@ -89,15 +83,15 @@ bool collection_reclaim(struct data_txn *txn, struct slice name, uint64_t *most)
 {
     uint8_t ids[IDS_PER_ROW * VARINT_MAX];
     struct data_row_key elements, key;
-    struct data_key list;
+    struct collection list;
     struct data_row row;
 
-    if (!data_key_lookup(txn, name, &list) || list.head.generation == 0)
+    if (collection_open_any(txn, name, &list) == DATA_NONE || is_inline(&list))
         return false;
-    ASSERT(list.head.type == DATA_LIST);
-    if (!data_txn_seek(txn, data_row_elements(&elements, txn->state.epoch, list.head.generation),
-                       collection_row_key(&key, txn, list.head.generation, COLLECTION_TRIMMED, 0),
-                       &row))
+    ASSERT(has_type(&list, DATA_LIST));
+    if (!data_txn_seek(
+            txn, data_row_elements(&elements, txn->state.epoch, list.key.head.generation),
+            collection_row_key(&key, txn, list.key.head.generation, COLLECTION_TRIMMED, 0), &row))
         return false;
     if (row.value.len == 0 || row.value.len > sizeof ids) {
         data_txn_fail(txn, -ERR_CORRUPT);
@@ -106,12 +100,12 @@ bool collection_reclaim(struct data_txn *txn, struct slice name, uint64_t *most)
     key.len = 0;
     data_row_add_bytes(&key, row.key);
     memcpy(ids, row.value.data, row.value.len);
-    struct slice left = delete_items(txn, &list.head, slice_of(ids, row.value.len), most);
+    struct slice left = delete_items(&list, slice_of(ids, row.value.len), most);
 
     if (left.len > 0)
         data_txn_put(txn, data_row_slice(&key), &left, 1);
     else
         data_txn_delete(txn, data_row_slice(&key));
-    data_key_rewrite(txn, &list);
+    data_key_rewrite(txn, &list.key);
     return txn->error == 0;
 }

@@ -46,8 +46,12 @@ static bool entry_is_at_or_before(void *context, struct rank_entry *entry)
     const struct place *place = context;
 
     /* The node is older than the hash's first expiry, or comes from a backup. */
-    if (__builtin_isnan(entry->score))
-        entry->score = (double)collection_read_row(place->c, entry->first).expiry_ms;
+    if (__builtin_isnan(entry->score)) {
+        struct item item;
+
+        collection_items_read(place->c, entry->first, &item);
+        entry->score = (double)item.expiry_ms;
+    }
     return is_at_or_before(place, entry->score, entry->first);
 }
 

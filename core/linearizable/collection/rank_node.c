@@ -118,6 +118,8 @@ static void copy_node(struct rank_node *to, const struct rank_node *from)
     ASSERT(from->len <= RANK_TREE_LEAF && !from->dirty);
     /* A compiler would expand memcpy() into a string instruction that starts slowly. */
     memmove(to, from, offsetof(struct rank_node, entries) + from->len * sizeof *from->entries);
+    if (from->has_members)
+        memmove(to->members, from->members, from->len * sizeof *from->members);
 }
 
 static inline void fill(struct slot s, const struct rank_tree *tree, uint64_t level,

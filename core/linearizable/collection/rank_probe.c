@@ -27,11 +27,41 @@ static bool probe_row(const struct search *s, enum collection_row kind, uint64_t
         s->txn, collection_row_key(&key, s->txn, s->probe->tree->generation, kind, id), value);
 }
 
+struct slice rank_probe_item(struct data_txn *txn, uint64_t generation,
+                             const struct collection_layout *layout, uint64_t id)
+{
+    struct data_row_key key;
+    struct slice value, item = {0};
+
+    collection_layout_item_key(&key, txn->state.epoch, generation, layout, id);
+    if (data_probe_get(txn, data_row_slice(&key), &value))
+        item = collection_layout_guess_item(layout, value, id);
+    if (item.len == 0 && collection_layout_may_page(layout, id) &&
+        data_probe_get(txn, collection_row_key(&key, txn, generation, COLLECTION_ITEM, id), &value))
+        item = value;
+    return item;
+}
+
 static void probe_item(struct search *s, uint64_t id)
 {
+    const struct rank_probe *probe = s->probe;
+    struct slice item = {0}, member;
+    struct data_row_key key;
+
     if (s->missed != 0 && max_u64(id, s->missed) - min_u64(id, s->missed) < s->near)
         return;
-    s->missed = probe_row(s, s->probe->kind, id, &(struct slice){0}) ? 0 : id;
+    if (probe->layout == NULL) {
+        s->missed = probe_row(s, probe->kind, id, &item) ? 0 : id;
+        return;
+    }
+    item = rank_probe_item(s->txn, probe->tree->generation, probe->layout, id);
+    s->missed = item.len > 0 ? 0 : id;
+    if (probe->removes && probe->layout->buckets > 0 && varint_take_string(&item, &member))
+        data_probe_get(
+            s->txn,
+            collection_layout_index_key(&key, s->txn->state.epoch, probe->head, probe->layout,
+                                        hash128_seed(member.data, member.len, s->txn->state.seed)),
+            &item);
 }
 
 /* The node's first item has the rank `base`. Its row is out of date if it is on the tree's path and dirty. */
@@ -50,7 +80,8 @@ static void probe_node(struct search *s, uint64_t level, struct rank_entry entry
         node = &stored;
     }
     for (uint64_t i = 0, passed = 0; i < node->len && data_probe_is_allowed(s->txn); i++) {
-        struct rank_entry child = node->entries[range->reverse ? node->len - 1 - i : i];
+        size_t at = range->reverse ? node->len - 1 - i : i;
+        struct rank_entry child = node->entries[at];
         uint64_t count = level > 0 ? child.count : 1;
         uint64_t rank = base + (range->reverse ? entry.count - passed - count : passed);
 
@@ -59,7 +90,8 @@ static void probe_node(struct search *s, uint64_t level, struct rank_entry entry
             continue;
         if (level > 0)
             probe_node(s, level - 1, child, rank);
-        else if (s->probe->kind != COLLECTION_NODE)
+        else if (s->probe->kind != COLLECTION_NODE &&
+                 (s->probe->removes || !rank_tree_member(node, at, &value)))
             probe_item(s, child.id);
     }
 }

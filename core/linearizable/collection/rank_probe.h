@@ -2,8 +2,7 @@
 #ifndef CLOCKWISE_CORE_COLLECTION_RANK_PROBE_H
 #define CLOCKWISE_CORE_COLLECTION_RANK_PROBE_H
 
-#include "core/linearizable/collection/collection_row.h"
-#include "core/linearizable/collection/rank_tree.h"
+#include "core/linearizable/collection/collection_layout.h"
 #include "core/linearizable/data/data_probe.h"
 
 struct rank_probe {
@@ -11,17 +10,32 @@ struct rank_probe {
     const struct rank_tree *tree;
     const struct data_head *head;
     enum collection_row kind; /* of the row that is read for each item; COLLECTION_NODE: none */
+    const struct collection_layout *layout; /* NULL: a stream */
+    bool removes; /* so the command needs the items themselves, and their buckets */
 };
 
 void rank_probe_run(struct data_txn *txn, const void *probe);
 
-static inline void rank_probe_begin(struct rank_probe *probe, const struct rank_tree *tree,
-                                    const struct data_head *head)
+/* Probe the rows of a collection's item. Returns its bytes if they are in memory. */
+struct slice rank_probe_item(struct data_txn *txn, uint64_t generation,
+                             const struct collection_layout *layout, uint64_t id);
+
+static inline void rank_probe_begin_items(struct rank_probe *probe, const struct rank_tree *tree,
+                                          const struct data_head *head,
+                                          const struct collection_layout *layout)
 {
     probe->tree = tree;
     probe->head = head;
     probe->kind = COLLECTION_ITEM;
+    probe->layout = layout;
+    probe->removes = false;
     data_lookahead_begin(tree->txn, &probe->lookahead, rank_probe_run);
+}
+
+static inline void rank_probe_begin(struct rank_probe *probe, const struct rank_tree *tree,
+                                    const struct data_head *head)
+{
+    rank_probe_begin_items(probe, tree, head, NULL);
 }
 
 static inline void rank_probe_end(const struct rank_probe *probe)

@@ -10,12 +10,14 @@
 /* A zero is a whole number, so a reader passes at most one for each number of a node. */
 #define PADDING_BYTES (3 * RANK_TREE_BRANCH + VARINT_MAX)
 
-#define NODE_HAS_SCORES 0x80
-#define SCORES_FIXED    10 /* bytes of base, shift and width */
-#define SCORES_MAX      (SCORES_FIXED + 8 * RANK_TREE_LEAF)
+#define NODE_HAS_SCORES  0x80
+#define NODE_HAS_MEMBERS 0x40
+#define MEMBERS_MAX      (RANK_TREE_LEAF * sizeof(struct rank_member) + 2)
+#define SCORES_FIXED     10 /* bytes of base, shift and width */
+#define SCORES_MAX       (SCORES_FIXED + 8 * RANK_TREE_LEAF)
 
 static_assert(RANK_TREE_LEAF <= 3 * RANK_TREE_BRANCH, "a leaf fits NODE_BYTES_MAX");
-static_assert(NODE_BYTES_MAX + SCORES_MAX <= RANK_ROW_BYTES, "a node fits its row");
+static_assert(NODE_BYTES_MAX + SCORES_MAX + MEMBERS_MAX <= RANK_ROW_BYTES, "a node fits its row");
 
 static uint8_t *store_id(uint8_t *p, uint64_t id, uint64_t previous)
 {
@@ -99,22 +101,79 @@ static uint8_t *store_scores(uint8_t *p, const struct rank_node *node)
     return p;
 }
 
-struct slice rank_tree_strip_scores(struct slice node, uint8_t *first)
+static uint8_t *store_members(uint8_t *start, const struct rank_node *node)
 {
-    ASSERT(node.len > 0);
+    uint8_t *p = start;
+
+    for (uint32_t i = 0; i < node->len; i++) {
+        memcpy(p, &node->members[i], sizeof *node->members);
+        p += max_u64(node->members[i].size, 1);
+    }
+    store_le16(p, (uint32_t)(p - start));
+    return p + 2;
+}
+
+/* Remove the members from the end of a row that is not empty. What remains of a malformed row is malformed too. */
+static inline struct slice take_members(struct slice *row)
+{
+    size_t len = rank_row_has_members(row->data[0]) && row->len > 2
+                     ? load_le(row->data + row->len - 2, 2)
+                     : SIZE_MAX;
+
+    if (len >= row->len - min_u64(row->len, 2))
+        return slice_of(NULL, 0);
+    row->len -= len + 2;
+    return slice_of(row->data + row->len, len);
+}
+
+static bool load_members(struct slice rest, struct rank_node *node)
+{
+    for (uint32_t i = 0; i < node->len; i++) {
+        size_t size = rest.len > 0 ? max_u64(rest.data[0], 1) : SIZE_MAX;
+
+        if (size > min_u64(rest.len, sizeof *node->members) ||
+            (rest.data[0] > 0 && __builtin_isnan(node->entries[i].score)))
+            return false;
+        if (rest.len >= sizeof *node->members) /* a fixed size needs no call */
+            memcpy(&node->members[i], rest.data, sizeof *node->members);
+        else
+            memmove(&node->members[i], rest.data, size);
+        slice_skip(&rest, size);
+    }
+    return rest.len == 0;
+}
+
+/* The entries of a row without its members. *first becomes their number, unless the scores are malformed. */
+static inline struct slice take_entries(struct slice node, uint8_t *first)
+{
     struct slice rest = slice_of(node.data + 1, node.len - 1);
 
     *first = node.data[0];
     if (*first < NODE_HAS_SCORES || rest.len < SCORES_FIXED)
         return rest;
     size_t shift = rest.data[rest.len - 2], width = rest.data[rest.len - 1];
-    size_t bytes = SCORES_FIXED + width * (size_t)(*first - NODE_HAS_SCORES);
+    size_t bytes = SCORES_FIXED + width * (size_t)(*first % NODE_HAS_MEMBERS);
 
     if (shift < 64 && width <= 8 && bytes <= rest.len) {
-        *first -= NODE_HAS_SCORES;
+        *first %= NODE_HAS_MEMBERS;
         rest.len -= bytes;
     }
     return rest;
+}
+
+struct slice rank_row_entries(struct slice row, uint8_t *count)
+{
+    ASSERT(row.len > 0);
+    take_members(&row);
+    return take_entries(row, count);
+}
+
+struct slice rank_tree_strip_scores(struct slice node, uint8_t *first)
+{
+    ASSERT(node.len > 0);
+    *first = node.data[0];
+    return rank_row_has_members(*first) ? slice_of(node.data + 1, node.len - 1)
+                                        : take_entries(node, first);
 }
 
 struct scores {
@@ -123,7 +182,7 @@ struct scores {
     unsigned shift, width;
 };
 
-/* `entries` is the result of rank_tree_strip_scores(), which has checked the scores. */
+/* `entries` is the result of take_entries(), which has checked the scores. */
 static struct scores scores_of(struct slice row, struct slice entries)
 {
     const uint8_t *bytes = entries.data + entries.len;
@@ -172,6 +231,10 @@ struct slice rank_row_encode(const struct rank_node *node, uint64_t level, bool 
         bytes[0] += NODE_HAS_SCORES;
         p = store_scores(p, node);
     }
+    if (scored && node->has_members) {
+        bytes[0] += NODE_HAS_MEMBERS;
+        p = store_members(p, node);
+    }
     return slice_of(bytes, (size_t)(p - bytes));
 }
 
@@ -216,16 +279,18 @@ bool rank_row_decode(bool searchable, uint64_t level, struct slice value, uint64
     if (value.len == 0)
         return false;
     prefetch_bytes(value.data, min_u64(value.len, NODE_BYTES_MAX));
-    struct slice entries = rank_tree_strip_scores(value, &len);
+    struct slice members = take_members(&value), entries = take_entries(value, &len);
 
-    if (len < (level == 0 ? 1 : 2) || len > rank_node_most(level))
+    node->has_members = rank_row_has_members(value.data[0]);
+    if (len < (level == 0 ? 1 : 2) || len > rank_node_most(level) ||
+        (node->has_members && level > 0))
         return false;
     node->len = len;
     if (!decode_entries(searchable, level, entries, count, node))
         return false;
     if (len != value.data[0])
         load_scores(scores_of(value, entries), node);
-    return true;
+    return !node->has_members || load_members(members, node);
 }
 
 /* Searches that decode only a part of a row with scores. */
@@ -233,18 +298,22 @@ bool rank_row_decode(bool searchable, uint64_t level, struct slice value, uint64
 struct scored_row {
     struct reader in;
     struct scores scores;
+    struct slice members;
     uint32_t len;
     uint32_t lower; /* entries with a score below the one sought */
 };
 
 static inline bool search_row(struct slice row, double score, struct scored_row *r)
 {
-    uint8_t len = 0;
-    struct slice entries = row.len > 0 ? rank_tree_strip_scores(row, &len) : row;
+    uint8_t len;
+
+    if (row.len == 0)
+        return false;
+    struct slice members = take_members(&row), entries = take_entries(row, &len);
 
     if (len == 0 || len == row.data[0])
         return false;
-    *r = (struct scored_row){{entries.data, false}, scores_of(row, entries), len, 0};
+    *r = (struct scored_row){{entries.data, false}, scores_of(row, entries), members, len, 0};
     while (r->lower < len && score_at(r->scores, r->lower) < score)
         r->lower++;
     return true;
@@ -378,6 +447,33 @@ static bool precedes(const struct rank_edit *edit, uint64_t id)
                : edit->before(edit->context, &(struct rank_entry){id, id, 1, edit->score});
 }
 
+/* The members are at the end of the row, so this moves nothing else. */
+static bool edit_members(struct rank_row *row, struct slice members, uint32_t at,
+                         const struct rank_edit *edit)
+{
+    size_t offset = 0, rest = row->len - members.len;
+    struct rank_member added = {0};
+
+    if (!rank_row_has_members(row->bytes[0]))
+        return edit->member == NULL;
+    for (; at > 0 && offset < members.len; at--)
+        offset += max_u64(members.data[offset], 1);
+    size_t removed = edit->added > 0        ? 0
+                     : offset < members.len ? max_u64(members.data[offset], 1)
+                                            : 1;
+
+    if (at > 0 || offset + removed > members.len)
+        return false;
+    if (edit->member != NULL) {
+        added.size = (uint8_t)(edit->member->len + 1);
+        slice_copy(added.bytes, *edit->member);
+    }
+    splice(row, members.data + offset, removed, (const uint8_t *)&added,
+           edit->added > 0 ? max_u64(added.size, 1) : 0);
+    store_le16(row->bytes + row->len - 2, (uint32_t)(row->len - rest));
+    return true;
+}
+
 bool rank_row_edit_leaf(struct rank_row *row, const struct rank_edit *edit, uint64_t count)
 {
     uint8_t ids[2 * VARINT_MAX], *ids_end = ids, score[8];
@@ -408,7 +504,7 @@ bool rank_row_edit_leaf(struct rank_row *row, const struct rank_edit *edit, uint
     /* The next id is stored as a difference from its new neighbour. */
     if (has_next)
         ids_end = store_id(ids_end, next, inserts ? edit->item : previous);
-    if (!is_sound(&r) || (!inserts && at == end))
+    if (!is_sound(&r) || (!inserts && at == end) || !edit_members(row, r.members, at, edit))
         return false;
     size_t width = r.scores.width;
 

@@ -5,7 +5,7 @@
 
 #include "core/linearizable/collection/rank_tree.h"
 
-#define RANK_ROW_BYTES 768
+#define RANK_ROW_BYTES 2100
 
 /* Guesses and edits look at up to so many items with the same score. */
 #define RANK_ROW_TIES 4u
@@ -14,6 +14,15 @@ static inline uint32_t rank_node_most(uint64_t level)
 {
     return level == 0 ? RANK_TREE_LEAF : RANK_TREE_BRANCH;
 }
+
+/* By the first byte of a row. */
+static inline bool rank_row_has_members(uint8_t first)
+{
+    return first >= 0xc0;
+}
+
+/* The entries of a row that is not empty, and their number. */
+struct slice rank_row_entries(struct slice row, uint8_t *count);
 
 struct slice rank_row_encode(const struct rank_node *node, uint64_t level, bool searchable,
                              bool scored, uint8_t bytes[RANK_ROW_BYTES]);
@@ -33,7 +42,7 @@ struct rank_row {
     uint64_t id;
     size_t len;
     bool changed;
-    uint8_t bytes[RANK_ROW_BYTES + 2 * VARINT_MAX + sizeof(double)];
+    uint8_t bytes[RANK_ROW_BYTES + 2 * VARINT_MAX + sizeof(double) + sizeof(struct rank_member)];
 };
 
 /* The two steps of rank_tree_edit(). After false, the caller must drop the copy. The first step counts the item in a

@@ -9,9 +9,17 @@
 /* rank_tree_edit() does not decode the nodes of so many levels. */
 #define EDITED_LEVELS 2
 
-static uint32_t fewest_entries(uint64_t level)
+/* The top bit of a leaf's id, if the next bits come from a score. */
+#define ID_BY_SCORE ((uint64_t)1 << 63)
+
+static uint32_t most_entries(uint64_t level, bool has_members)
 {
-    return rank_node_most(level) / 4;
+    return has_members ? RANK_TREE_MEMBER_LEAF : rank_node_most(level);
+}
+
+static uint32_t fewest_entries(uint64_t level, bool has_members)
+{
+    return most_entries(level, has_members) / 4;
 }
 
 /* The entry that a parent must hold for this node. */
@@ -88,22 +96,37 @@ static bool descend(struct rank_tree *tree, uint64_t rank, bool inserting)
     return true;
 }
 
+static void add_members(struct rank_node *leaf)
+{
+    for (uint32_t i = 0; i < leaf->len && !leaf->has_members; i++)
+        leaf->members[i].size = 0;
+    leaf->has_members = true;
+}
+
+/* Both nodes have members, or neither. */
+static void move_entries(struct rank_node *to, uint32_t to_at, const struct rank_node *from,
+                         uint32_t from_at, uint32_t count)
+{
+    memmove(to->entries + to_at, from->entries + from_at, count * sizeof *to->entries);
+    if (from->has_members)
+        memmove(to->members + to_at, from->members + from_at, count * sizeof *to->members);
+    to->dirty = true;
+}
+
 static void insert_entry(struct rank_node *node, uint32_t at, struct rank_entry entry)
 {
     ASSERT(at <= node->len && node->len <= RANK_TREE_LEAF);
-    memmove(node->entries + at + 1, node->entries + at, (node->len - at) * sizeof entry);
+    move_entries(node, at + 1, node, at, node->len++ - at);
     node->entries[at] = entry;
-    node->len++;
-    node->dirty = true;
+    if (node->has_members)
+        node->members[at].size = 0;
 }
 
 static void remove_entries(struct rank_node *node, uint32_t at, uint32_t count)
 {
     ASSERT(at + count <= node->len);
     node->len -= count;
-    memmove(node->entries + at, node->entries + at + count,
-            (node->len - at) * sizeof *node->entries);
-    node->dirty = true;
+    move_entries(node, at, node, at + count, node->len - at);
 }
 
 /* A branch's row does not hold the count of its last entry. */
@@ -134,17 +157,19 @@ static void adjust_entry(struct rank_node *parent, const struct rank_node *child
 /* Move entries between two neighbours until the left one has `left_len`. */
 static void shift_entries(struct rank_node *left, struct rank_node *right, uint32_t left_len)
 {
-    size_t size = sizeof *left->entries;
-
     ASSERT(left_len <= RANK_TREE_LEAF && left->len + right->len - left_len <= RANK_TREE_LEAF);
+    if (left->has_members || right->has_members) {
+        add_members(left);
+        add_members(right);
+    }
     if (left->len > left_len) {
         uint32_t count = left->len - left_len;
 
-        memmove(right->entries + count, right->entries, right->len * size);
-        memcpy(right->entries, left->entries + left_len, count * size);
+        move_entries(right, count, right, 0, right->len);
+        move_entries(right, 0, left, left_len, count);
         right->len += count;
     } else {
-        memcpy(left->entries + left->len, right->entries, (left_len - left->len) * size);
+        move_entries(left, left->len, right, 0, left_len - left->len);
         remove_entries(right, 0, left_len - left->len);
     }
     left->len = left_len;
@@ -161,17 +186,36 @@ static struct rank_node *add_level(struct rank_tree *tree)
     struct rank_node *root = &tree->path[tree->root.height++];
     root->id = tree->root.node = ++tree->root.last_node;
     root->len = root->at = 0;
-    root->dirty = false;
+    root->dirty = root->has_members = false;
     return root;
+}
+
+/* Rows lie on disk in the order of their ids. So a leaf with members, which is all that a range reads, gets an id that sorts by score. */
+static uint64_t new_id(struct rank_tree *tree, const struct rank_node *node)
+{
+    uint64_t number = ++tree->root.last_node, bits;
+
+    if (!node->has_members || number > UINT32_MAX)
+        return number;
+    memcpy(&bits, &node->entries[0].score, sizeof bits);
+    bits ^= bits >> 63 ? UINT64_MAX : (uint64_t)1 << 63;
+    return ID_BY_SCORE | bits >> 33 << 32 | number;
 }
 
 /* Split the overfull node on the path. After an insertion at one of its ends, most entries go to the
  * other side, so that pushes leave full nodes behind. */
 static void split(struct rank_tree *tree, uint64_t level)
 {
-    struct rank_node *node = &tree->path[level], right = {.id = ++tree->root.last_node};
-    uint32_t edge = fewest_entries(level) + 1, left_len = node->len / 2;
+    struct rank_node *node = &tree->path[level], right;
+    uint32_t edge = fewest_entries(level, node->has_members) + 1, left_len = node->len / 2;
 
+    if (node->at == 0)
+        left_len = edge;
+    else if (node->at + 1 + (level == 0) >= node->len)
+        left_len = node->len - edge;
+    memset(&right, 0, offsetof(struct rank_node, entries));
+    shift_entries(node, &right, left_len);
+    right.id = new_id(tree, &right);
     if (level + 1 == tree->root.height) {
         struct rank_node *root = add_level(tree);
 
@@ -179,14 +223,17 @@ static void split(struct rank_tree *tree, uint64_t level)
             return;
         insert_entry(root, 0, entry_for(node));
     }
-    if (node->at == 0)
-        left_len = edge;
-    else if (node->at + 2 >= node->len)
-        left_len = node->len - edge;
-    shift_entries(node, &right, left_len);
     struct rank_node *parent = &tree->path[level + 1];
     insert_entry(parent, parent->at + 1, entry_for(&right));
-    rank_node_write(tree, level, &right);
+    if (node->at < left_len) {
+        rank_node_write(tree, level, &right);
+        return;
+    }
+    /* The path stays with the new entry, so that appends write each node once. */
+    update_entry(parent, parent->at++, node);
+    rank_node_write(tree, level, node);
+    right.at = node->at - left_len;
+    *node = right;
 }
 
 /* Merge the underfull node on the path with a neighbour, or share the neighbour's entries. */
@@ -201,7 +248,7 @@ static void rebalance(struct rank_tree *tree, uint64_t level)
     struct rank_node *left = on_left ? node : &other, *right = on_left ? &other : node;
     uint32_t total = node->len + other.len;
 
-    if (total > rank_node_most(level)) {
+    if (total > most_entries(level, node->has_members || other.has_members)) {
         shift_entries(left, right, total / 2);
         update_entry(parent, other_at, &other);
         rank_node_write(tree, level, &other);
@@ -234,7 +281,7 @@ void rank_tree_open(struct rank_tree *tree, struct data_txn *txn, uint64_t gener
         tree->path[level].id = 0;
         tree->path[level].dirty = false;
     }
-    if (root.height > RANK_TREE_HEIGHT || root.node > root.last_node ||
+    if (root.height > RANK_TREE_HEIGHT || (root.node > root.last_node && root.node < ID_BY_SCORE) ||
         root.last_node > INT64_MAX || (root.size == 0) != (root.height == 0) ||
         (root.size == 0) != (root.node == 0))
         data_txn_fail(txn, -ERR_CORRUPT);
@@ -259,7 +306,8 @@ uint64_t rank_tree_at(struct rank_tree *tree, uint64_t rank)
     return tree->txn->error == 0 ? leaf->entries[rank - tree->leaf_rank].id : 0;
 }
 
-void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item, double score)
+void rank_tree_insert_member(struct rank_tree *tree, uint64_t rank, uint64_t item, double score,
+                             const struct slice *member)
 {
     struct rank_node *path = tree->path;
 
@@ -269,9 +317,15 @@ void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item, doub
         return;
     insert_entry(&path[0], path[0].at,
                  (struct rank_entry){item, tree->searchable ? item : 0, 1, score});
+    if (member != NULL) {
+        ASSERT(tree->scored && member->len <= RANK_MEMBER_BYTES);
+        add_members(&path[0]);
+        path[0].members[path[0].at].size = (uint8_t)(member->len + 1);
+        slice_copy(path[0].members[path[0].at].bytes, *member);
+    }
     tree->root.size++;
     for (uint64_t level = 0; level < tree->root.height; level++) {
-        bool splits = path[level].len > rank_node_most(level);
+        bool splits = path[level].len > most_entries(level, path[level].has_members);
 
         if (splits)
             split(tree, level);
@@ -301,7 +355,7 @@ static void remove_from_leaf(struct rank_tree *tree, uint32_t count)
     for (uint64_t level = 0; level + 1 < tree->root.height; level++) {
         struct rank_node *parent = &path[level + 1];
 
-        if (path[level].len < fewest_entries(level)) {
+        if (path[level].len < fewest_entries(level, path[level].has_members)) {
             rebalance(tree, level);
             update_entry(parent, parent->at, &path[level]);
         } else {
@@ -429,8 +483,9 @@ bool rank_tree_edit(struct rank_tree *tree, const struct rank_edit *edit)
     if (!rank_node_copy_row(tree, 1, entry.id, &branch) ||
         !rank_row_edit_branch(&branch, edit, &entry))
         return false;
-    if (entry.count + added < fewest_entries(0) || entry.count + added > RANK_TREE_LEAF ||
-        !rank_node_copy_row(tree, 0, entry.id, &leaf) ||
+    if (!rank_node_copy_row(tree, 0, entry.id, &leaf) ||
+        entry.count + added < fewest_entries(0, rank_row_has_members(leaf.bytes[0])) ||
+        entry.count + added > most_entries(0, rank_row_has_members(leaf.bytes[0])) ||
         !rank_row_edit_leaf(&leaf, edit, entry.count))
         return false;
     rank_node_put_row(tree, &leaf);

@@ -14,7 +14,11 @@
 #define RANK_TREE_LEAF   32u
 #define RANK_TREE_BRANCH 16u
 
-/* The smallest tree that needs another level has more than four billion items. */
+/* A leaf of a sorted set may hold copies of members up to this length. It then splits at fewer entries. */
+#define RANK_MEMBER_BYTES     40u
+#define RANK_TREE_MEMBER_LEAF 16u
+
+/* The smallest tree that needs another level has more than two billion items. */
 #define RANK_TREE_HEIGHT 15u
 
 #define RANK_NO_SCORE __builtin_nan("")
@@ -26,13 +30,29 @@ struct rank_entry {
     double score;   /* of that first item, or NaN if it is not known */
 };
 
+struct rank_member {
+    uint8_t size; /* the length + 1; 0: only the item has the member */
+    uint8_t bytes[RANK_MEMBER_BYTES];
+};
+
 struct rank_node {
     uint64_t id; /* 0: no node is cached */
     uint32_t len;
     uint32_t at; /* the entry on the path to the last rank */
     bool dirty;
+    bool has_members;
     struct rank_entry entries[RANK_TREE_LEAF + 1];
+    struct rank_member members[RANK_TREE_LEAF + 1];
 };
+
+/* The copy of an entry's member. Such an entry has its score. */
+static inline bool rank_tree_member(const struct rank_node *leaf, size_t at, struct slice *member)
+{
+    if (!leaf->has_members || leaf->members[at].size == 0)
+        return false;
+    *member = slice_of(leaf->members[at].bytes, leaf->members[at].size - 1u);
+    return true;
+}
 
 /* What the owner stores. All but last_node are zero for an empty tree, which has no rows. */
 struct rank_root {
@@ -69,8 +89,15 @@ void rank_tree_flush(struct rank_tree *tree);
 uint64_t rank_tree_at(struct rank_tree *tree, uint64_t rank);
 void rank_tree_remove(struct rank_tree *tree, uint64_t rank, uint64_t count);
 
-/* The item's score must not change until the item is removed. */
-void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item, double score);
+/* The item's score must not change until the item is removed. `member` may be NULL, and otherwise needs a scored tree. */
+void rank_tree_insert_member(struct rank_tree *tree, uint64_t rank, uint64_t item, double score,
+                             const struct slice *member);
+
+static inline void rank_tree_insert(struct rank_tree *tree, uint64_t rank, uint64_t item,
+                                    double score)
+{
+    rank_tree_insert_member(tree, rank, item, score, NULL);
+}
 
 /* Count the items for which before() is true, by binary search. They must precede all others. The callback is
  * asked about the entry's first item. It may read rows, and may fill in the score. The tree must be searchable.
@@ -86,6 +113,7 @@ struct rank_edit {
     double score;
     rank_before_fn *before; /* an insertion asks it about items with the same score */
     void *context;
+    const struct slice *member; /* of an insertion, or NULL */
 };
 
 /* Scattered changes of a large tree use each low node only once, so decoding and encoding it would be most of their work.
@@ -93,7 +121,8 @@ struct rank_edit {
  * nothing but a count. Otherwise it changes nothing and returns false, and the caller goes by rank. */
 bool rank_tree_edit(struct rank_tree *tree, const struct rank_edit *edit);
 
-/* The row of a node without its scores: the byte *first, and then the result. A malformed row stays as it is. */
+/* The row of a node without its scores: the byte *first, and then the result. A malformed row stays as it is, and so does
+ * a leaf with members. */
 struct slice rank_tree_strip_scores(struct slice node, uint8_t *first);
 
 #endif

@@ -34,6 +34,7 @@
 #ifndef CLOCKWISE_CORE_DATA_DATA_H
 #define CLOCKWISE_CORE_DATA_DATA_H
 
+#include "base/hashmap.h"
 #include "base/resp_reply.h"
 #include "base/stored_value.h"
 #include "core/linearizable/data/data_row.h"
@@ -104,6 +105,15 @@ struct data_elements {
     struct data_lookahead lookahead;
     const struct data_call *call;
     uint32_t first, words, at;
+};
+
+/* The pages and buckets of the current command (core/linearizable/collection/packed_row.h). */
+struct data_packed_rows {
+    struct hashmap map;
+    struct packed_row *oldest, *newest; /* of the recent ones */
+    struct packed_row *page;            /* that was used last, or NULL */
+    uint32_t recent;
+    bool has_changes;
 };
 
 struct data_txn {
@@ -182,7 +192,7 @@ struct data_txn {
     uint64_t work;           /* since the last call of the keyspace's `pause` */
     uint64_t started_ns;     /* see data_txn_start_clock() */
     uint64_t probe_work;     /* see data_probe.h */
-    struct slice cursor;     /* the key of the row that a seek or next has found last */
+    struct slice cursor;     /* the key of the row at the host's cursor; empty if that is invalid */
     struct buf scratch;
     uint64_t read_limit;                  /* for bytes_read */
     uint64_t row_memory;                  /* of the changed rows */
@@ -192,6 +202,7 @@ struct data_txn {
     struct data_growth growth;
     const struct data_lookahead *lookahead; /* the innermost, or NULL */
     struct data_elements elements;
+    struct data_packed_rows packed;
 };
 
 /* data_leader.slots is a set-associative cache of decoded nodes of trees (rank_node.c). */

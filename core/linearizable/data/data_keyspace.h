@@ -228,6 +228,9 @@ struct data_keyspace {
     /* After -ERR_COLD the transaction may go on reading, and the host fetches all that it misses together (data_probe.h). */
     bool allows_probes;
 
+    /* Collections may get pages and buckets. That needs PROTOCOL_PACKED_ITEMS. */
+    bool packs;
+
     /* A monotonic clock above 0 that stands still while the transaction is suspended, for data_timing.h. May be NULL. */
     uint64_t (*execution_ns)(void);
 

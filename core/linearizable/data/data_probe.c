@@ -165,7 +165,8 @@ static struct data_txn *begin_dry_run(struct dry_run *run, struct data_txn *pare
                                          .settings = &run->settings,
                                          .pause = dry_pause,
                                          .pause_work = PAUSE_WORK,
-                                         .allows_probes = true},
+                                         .allows_probes = true,
+                                         .packs = real->packs},
                             .settings = data_txn_settings(parent)};
     run->settings.request_memory = DATA_PROBE_WORK;
     if (real->leader != NULL) {

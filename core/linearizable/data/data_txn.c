@@ -165,6 +165,8 @@ static bool pause_now(struct data_txn *txn)
     txn->work = 0;
     if (rc < 0)
         data_txn_fail(txn, rc);
+    if (rc == DATA_PAUSED)
+        txn->cursor.len = 0;
     return rc == DATA_PAUSED;
 }
 
@@ -205,6 +207,7 @@ bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value)
     struct data_row_key copy;
 
     pause_with_key(txn, &key, &copy);
+    txn->cursor.len = 0;
     return data_txn_charge(txn, key.len) &&
            found(txn, keyspace->get(keyspace->context, key, value)) &&
            data_txn_charge(txn, value->len);
@@ -251,6 +254,7 @@ static int pass_deleted_rows(struct data_txn *txn, struct slice prefix, struct d
 /* Complete a move of the cursor that has returned `rc`. */
 static bool accept_row(struct data_txn *txn, struct slice prefix, int rc, struct data_row *row)
 {
+    txn->cursor.len = 0;
     if (!found(txn, rc == DATA_DELETED ? pass_deleted_rows(txn, prefix, row) : rc))
         return false;
     txn->cursor = row->key;
@@ -286,6 +290,18 @@ bool data_txn_next(struct data_txn *txn, struct slice prefix, struct data_row *r
         !(found(txn, keyspace->seek(keyspace->context, at, row)) && slice_equal(row->key, at)))
         data_txn_fail(txn, -ERR_CORRUPT);
     return txn->error == 0 && accept_row(txn, prefix, keyspace->next(keyspace->context, row), row);
+}
+
+bool data_txn_read_next(struct data_txn *txn, struct slice key, struct slice *value)
+{
+    struct data_row row;
+
+    if (!(txn->cursor.len > 0 ? data_txn_next(txn, key, &row)
+                              : data_txn_seek(txn, key, key, &row)) ||
+        row.key.len != key.len)
+        return data_txn_read(txn, key, value);
+    *value = row.value;
+    return true;
 }
 
 /* The disk's cursor may be ahead of a row that the leader has in memory. */
@@ -348,6 +364,7 @@ static void change_row(struct data_txn *txn, enum data_effect_kind kind, struct 
     if (txn->error != 0)
         return;
     txn->accesses++;
+    txn->cursor.len = 0;
     for (size_t i = 0; i < count; i++)
         len += parts[i].len;
     if (len > LIMIT_DATA_ROW) {
@@ -592,6 +609,7 @@ static void release(struct data_txn *txn)
         txn->keyspace->leader->added = txn->error == 0 && data_adds(txn);
     }
     buf_free(&txn->scratch);
+    data_txn_drop_packed_rows(txn);
     txn->keyspace = NULL;
 }
 

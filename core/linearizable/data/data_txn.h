@@ -83,6 +83,9 @@ bool data_txn_next_stored(struct data_txn *txn, struct slice prefix, struct slic
  * rows of a collection, of which one command reads many. */
 bool data_txn_read(struct data_txn *txn, struct slice key, struct slice *value);
 
+/* The same for a row that probably follows the one that was read last. Consecutive calls share the cursor. */
+bool data_txn_read_next(struct data_txn *txn, struct slice key, struct slice *value);
+
 /* While this is on, the inline values of keys may read as zeros, which spares the host a disk read. So no key may be saved. */
 static inline void data_txn_omit_values(struct data_txn *txn, bool on)
 {
@@ -123,12 +126,21 @@ static inline struct data_settings data_txn_settings(const struct data_txn *txn)
     return txn->keyspace->settings != NULL ? *txn->keyspace->settings : DATA_SETTINGS_DEFAULT;
 }
 
+static inline void data_txn_drop_packed_rows(struct data_txn *txn)
+{
+    if (txn->packed.map.count == 0)
+        return;
+    hashmap_free_entries(&txn->packed.map);
+    txn->packed = (struct data_packed_rows){0};
+}
+
 /* Start a command or a step: its first change takes a new revision. */
 static inline void data_txn_start_command(struct data_txn *txn)
 {
     txn->has_revision = txn->increments = false;
     txn->inspects = txn->no_touch;
     txn->held = 0;
+    data_txn_drop_packed_rows(txn);
 }
 
 /* Count values for data_adds(). A write that is never part of a move stores DATA_NEW_BYTES. */

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/shard/shard_txn.h"
+#include "core/protocol.h"
 
 /* Until all shards are locked, the counts only have to be high enough. */
 #define SOME_EXPIRING ((uint64_t)1 << 49)
@@ -555,5 +556,6 @@ void shard_view_begin(struct shard_txn *t)
         .rewrite = rewrite_row,
         .execution_ns = s->host.execution_ns,
         .track = t->lock_flags & SHARD_TRACKS ? track : NULL,
+        .packs = ring_protocol(s->view) >= PROTOCOL_PACKED_ITEMS,
         .remote = &remote};
 }

@@ -1,7 +1,8 @@
 /* The background step that counts the bytes of keys and items (core/linearizable/data/data_count.h). Pure. */
 #include "core/linearizable/data/data_count.h"
 
-#include "core/linearizable/collection/collection_row.h"
+#include "base/err.h"
+#include "core/linearizable/collection/collection_layout.h"
 #include "core/linearizable/data/data_split.h"
 #include "core/linearizable/stream/stream.h"
 #include "core/linearizable/value/data_value.h"
@@ -57,25 +58,46 @@ static void count_heads(struct data_txn *txn, struct budget *budget)
     state->count_position = 0;
 }
 
+/* Add the items of a row from the head's first uncounted one up to `end`. */
+static void count_row(struct data_head *head, struct collection_items items, uint64_t end)
+{
+    struct slice item;
+
+    for (uint64_t id; collection_layout_next_item(&items, &id, &item) && id < end;)
+        head->bytes += id >= head->uncounted_item ? item.len : 0;
+}
+
 static void count_collection(struct data_txn *txn, struct data_head *head, struct budget *budget)
 {
     struct data_row_key elements, from;
     struct slice prefix = data_row_elements(&elements, txn->state.epoch, head->generation);
+    struct collection_items items = {0};
     struct data_row row;
+    uint64_t next = 0; /* the id after the rows that are counted */
+    bool found;
 
     collection_row_key(&from, txn, head->generation, COLLECTION_ITEM, head->uncounted_item);
-    for (bool found = data_txn_seek(txn, prefix, data_row_slice(&from), &row), first = true;
-         found && row.key.len > prefix.len && row.key.data[prefix.len] < COLLECTION_INDEX;
-         found = data_txn_next(txn, prefix, &row), first = false) {
-        if (!take_row(budget, &row) && !first) {
-            head->uncounted_item = 0;
-            for (size_t i = prefix.len + 1; i < row.key.len; i++)
-                head->uncounted_item = head->uncounted_item << 8 | row.key.data[i];
-            return;
-        }
-        head->bytes += row.value.len;
+    for (found = data_txn_seek(txn, prefix, data_row_slice(&from), &row);
+         (found =
+              found && row.key.len > prefix.len && row.key.data[prefix.len] < COLLECTION_INDEX) &&
+         (take_row(budget, &row) || next == 0);
+         found = data_txn_next(txn, prefix, &row)) {
+        slice_skip(&row.key, prefix.len);
+        if (!collection_layout_open_row(row.key, row.value, &items))
+            data_txn_fail(txn, -ERR_CORRUPT);
+        count_row(head, items, UINT64_MAX);
+        next = items.id + (items.is_page ? COLLECTION_PAGE_IDS : 1);
     }
-    head->uncounted_item = 0;
+    /* A page follows the item rows among its ids. */
+    if (found && !items.is_page &&
+        data_txn_get(
+            txn, collection_layout_page_key(&from, txn->state.epoch, head->generation, next - 1),
+            &row.value)) {
+        if (!collection_layout_open_page(next - 1, row.value, &items))
+            data_txn_fail(txn, -ERR_CORRUPT);
+        count_row(head, items, next);
+    }
+    head->uncounted_item = found ? next : 0;
 }
 
 /* Returns false if the key has no uncounted item left. */

@@ -10,7 +10,6 @@
 #include "base/number.h"
 #include "core/limits.h"
 #include "core/linearizable/collection/collection_audit.h"
-#include "core/linearizable/collection/collection_row.h"
 #include "core/linearizable/collection/hash_expiry.h"
 #include "core/linearizable/data/data_bytes.h"
 #include "core/linearizable/data/data_config.h"
@@ -48,7 +47,7 @@ struct restore {
     {                                                                                              \
         &(r)->run, &(r)->step, &(r)->committed, &(r)->revision, &(r)->keys, &(r)->expiring,        \
             &(r)->check_id.high, &(r)->check_id.low, &(r)->check_rank, &(r)->audit_key,            \
-            &(r)->audit.sum, &(r)->audit.rank, &(r)->audit.in_index, &(r)->audit.cursor.high,      \
+            &(r)->audit.sum, &(r)->audit.rank, &(r)->audit.suffix_start, &(r)->audit.cursor.high,  \
             &(r)->audit.cursor.low, &(r)->fill_epoch, &(r)->fill_seed, &(r)->fill_bits             \
     }
 #define FIRST_FIELDS_BYTES offsetof(struct restore, audit_key)
@@ -245,6 +244,10 @@ static bool revise_head(struct data_txn *txn, const struct restore *r, struct ha
         refuse(txn, "ERR the backup has a key of another shard");
         return false;
     }
+    if (!txn->keyspace->packs && collection_layout_is_packed(value)) {
+        refuse(txn, "ERR the backup has packed collections: finish the cluster's upgrade first");
+        return false;
+    }
     head->revision = r->revision;
     data_head_forget_bytes(head);
     out->parts[0] = slice_of(out->fields, data_row_encode_head(head, name->len, out->fields));
@@ -438,9 +441,10 @@ static void check_item(struct collection *c, uint64_t rank)
         return;
     memcpy(member, item.member.data, item.member.len);
     struct slice copy = slice_of(member, item.member.len);
+    double score = item.score; /* perhaps the leaf's */
 
     if (collection_has_expiries(c) ? !hash_expiry_verify(c, rank, copy)
-                                   : !collection_find(c, copy, &item))
+                                   : !collection_find(c, copy, &item) || item.score != score)
         data_txn_fail(c->txn, -ERR_CORRUPT);
 }
 

@@ -632,6 +632,8 @@ int main(void)
     int failed = cmocka_run_group_tests(tests, NULL, NULL);
 
     uses_batches = true;
-    return failed + cmocka_run_group_tests(tests, NULL, NULL) +
+    failed += cmocka_run_group_tests(tests, NULL, NULL);
+    failed += cmocka_run_group_tests(of_batches, NULL, NULL);
+    return failed + cmocka_run_group_tests(tests, use_packed_rows, NULL) +
            cmocka_run_group_tests(of_batches, NULL, NULL);
 }

@@ -262,6 +262,7 @@ int main(void)
         DATA_TEST(sets_cost_logarithmic_work),        DATA_TEST(hashes_cost_logarithmic_work),
         DATA_TEST(streams_cost_logarithmic_work),
     };
+    int failed = cmocka_run_group_tests(tests, NULL, NULL);
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return failed + cmocka_run_group_tests(tests, use_packed_rows, NULL);
 }

@@ -172,6 +172,7 @@ int main(void)
         LEADER_TEST(deleting_a_large_collection_reads_none_of_it),
         LEADER_TEST(the_entries_that_a_large_trim_hides_do_not_count),
     };
+    int failed = cmocka_run_group_tests(tests, NULL, NULL);
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return failed + cmocka_run_group_tests(tests, use_packed_rows, NULL);
 }

@@ -124,6 +124,7 @@ int main(void)
         DATA_TEST(long_commands_pause_often_with_the_same_reply_and_effects),
         DATA_TEST(a_step_reclaims_consecutive_rows_with_few_seeks),
     };
+    int failed = cmocka_run_group_tests(tests, NULL, NULL);
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return failed + cmocka_run_group_tests(tests, use_packed_rows, NULL);
 }

@@ -358,6 +358,7 @@ int main(void)
         COLD_TEST(expiry_and_garbage_collection_fetch_their_rows_together),
         COLD_TEST(after_its_first_miss_eviction_makes_no_write_wait),
     };
+    int failed = cmocka_run_group_tests(tests, NULL, NULL);
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return failed + cmocka_run_group_tests(tests, use_packed_rows, NULL);
 }

@@ -278,7 +278,7 @@ static inline bool memory_equal(const struct memory *a, const struct memory *b)
     return a->count == b->count;
 }
 
-/* The bytes of a value's item rows. Streams also have rows for long bodies. */
+/* The bytes of a value's items. Streams also have rows for long bodies. */
 static inline uint64_t memory_item_bytes(const struct memory *m, uint64_t epoch,
                                          const struct data_head *head)
 {
@@ -291,8 +291,13 @@ static inline uint64_t memory_item_bytes(const struct memory *m, uint64_t epoch,
     size_t end = memory_find(
         m, data_row_add_number(&to, head->type == DATA_STREAM ? 0x40 : 0x30, 1), &exact);
 
-    for (size_t i = memory_find(m, data_row_add_number(&from, 0x20, 1), &exact); i < end; i++)
-        bytes += m->rows[i].value.len;
+    for (size_t i = memory_find(m, data_row_add_number(&from, 0x20, 1), &exact); i < end; i++) {
+        const struct data_row *row = &m->rows[i];
+        bool is_page = head->type != DATA_STREAM &&
+                       row->key.len > from.len + (row->key.data[from.len - 1] & 15);
+
+        bytes += row->value.len - (is_page ? 1u + row->value.data[0] : 0);
+    }
     return bytes;
 }
 

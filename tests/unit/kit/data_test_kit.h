@@ -18,12 +18,22 @@
 
 static struct database db;
 static struct resp_out reply;
+static bool packs;
 
 static inline int set_up(void **state)
 {
     (void)state;
     database_init(&db, START_MS);
+    db.leader.keyspace.packs = packs;
     resp_init(&reply);
+    return 0;
+}
+
+/* As the set-up of a group, it lets collections get pages and buckets from then on. */
+static inline int use_packed_rows(void **state)
+{
+    (void)state;
+    packs = true;
     return 0;
 }
 

@@ -7,6 +7,8 @@
 #include "base/number.h"
 #include "base/rand.h"
 #include "base/table.h"
+#include "core/linearizable/collection/collection_layout.h"
+#include "core/protocol.h"
 #include "tools/backup/cluster/backup_users.h"
 #include "tools/backup/cluster/key_scan.h"
 #include "tools/backup/cluster/scripts.h"
@@ -28,7 +30,8 @@ static uint32_t into = NO_DATABASE;
 
 struct plan {
     int64_t run, marker;
-    bool expects_empty;  /* the run is new, and replaces nothing */
+    bool expects_empty; /* the run is new, and replaces nothing */
+    bool has_packed_collections;
     uint64_t last_abort; /* before the files were verified */
     struct restore_status status[LIMIT_DATABASES];
     struct restore_source sources[LIMIT_DATABASES];
@@ -258,6 +261,9 @@ static int inspect_block(const struct archive_file *file, struct slice records)
         rc = expired_keys_add_object(expired, object);
     while (rc == 0 && file->kind == ARCHIVE_ROWS && data_effects_next(&records, &row) == 0) {
         rc = expired_keys_add_row(expired, file->part, &row);
+        if (job.protocol < PROTOCOL_PACKED_ITEMS && is_target(target) &&
+            row.row.key.data[0] == DATA_TABLE_HEAD)
+            the_plan.has_packed_collections |= collection_layout_is_packed(row.row.value);
         if (rc == 0 && shifts_ttls)
             rc = ttl_shift_learn(&source->shift, file->part, &row);
         if (rc == 0 && source->has_learned)
@@ -397,6 +403,9 @@ static bool confirm_plan(const struct plan *plan)
     uint64_t last_abort;
     bool exist = false;
 
+    if (plan->has_packed_collections)
+        return job_fail(&job, "the backup has collections in a newer format than the cluster uses: "
+                              "upgrade all nodes first");
     if (!restore_abort_read_last(&job, targets(), &last_abort))
         return false;
     if (last_abort > plan->last_abort)

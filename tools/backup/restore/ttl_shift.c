@@ -4,7 +4,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "core/available/object/object_backup.h"
-#include "core/linearizable/collection/collection_row.h"
+#include "core/linearizable/collection/collection_layout.h"
 #include "tools/backup/format/member_record.h"
 
 #define ELEMENT_SUFFIX (1 + sizeof(uint64_t)) /* after the table and the generation */
@@ -59,8 +59,9 @@ int ttl_shift_learn(struct ttl_shift *s, uint32_t shard, const struct data_effec
     return 0;
 }
 
-static int append_fields(struct ttl_shift *s, struct slice items)
+static int append_fields(void *shift, struct slice items)
 {
+    struct ttl_shift *s = shift;
     int rc = 0;
 
     while (rc == 0 && items.len > 0) {
@@ -114,7 +115,9 @@ int ttl_shift_row(struct ttl_shift *s, uint32_t shard, struct data_effect *recor
     else if (key.data[0] == DATA_TABLE_ELEMENT && key.len > ELEMENT_SUFFIX &&
              (key.data[ELEMENT_SUFFIX] & 0xf0) == COLLECTION_ITEM &&
              has_field_expiries(s, shard, load_be64(key.data + 1)))
-        rc = append_fields(s, record->row.value);
+        rc =
+            collection_layout_rewrite(slice_of(key.data + ELEMENT_SUFFIX, key.len - ELEMENT_SUFFIX),
+                                      record->row.value, &s->value, append_fields, s);
     else
         return 0;
     record->row.value = buf_slice(&s->value);

@@ -9,6 +9,7 @@
 #include "base/clock.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "core/linearizable/collection/collection_layout.h"
 #include "core/linearizable/copy/group_copy.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
@@ -105,11 +106,15 @@ bool backup_rows_write(struct archive_stream *stream, struct slice records)
     struct data_effect record;
     struct data_head head;
 
-    while (!stream->archive->has_field_expiry && data_effects_next(&rest, &record) == 0)
-        stream->archive->has_field_expiry =
-            record.row.key.data[0] == DATA_TABLE_HEAD && record.kind == DATA_EFFECT_PUT &&
-            data_row_decode_head(record.row.value, &head, &name, &inline_value) == 0 &&
-            head.first_field_ms != 0;
+    while (data_effects_next(&rest, &record) == 0) {
+        if (record.row.key.data[0] != DATA_TABLE_HEAD || record.kind != DATA_EFFECT_PUT ||
+            data_row_decode_head(record.row.value, &head, &name, &inline_value) != 0)
+            continue;
+        stream->archive->has_field_expiry |= head.first_field_ms != 0;
+        /* Both came with the same format. */
+        stream->archive->has_batches |=
+            head.generation != 0 && collection_layout_is_packed(record.row.value);
+    }
     return archive_write(stream, records);
 }
 

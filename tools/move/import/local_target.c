@@ -149,7 +149,8 @@ int local_target_open(struct local_target *t, uint64_t seed)
                                          .now_ms = read_clock,
                                          .random_bits = read_clock,
                                          .settings = &t->settings,
-                                         .pause_work = 1u << 20};
+                                         .pause_work = 1u << 20,
+                                         .packs = true};
     t->state_len = data_row_encode_state(&(struct data_state){.seed = seed}, t->state);
     t->heads = (struct head_sorter){t->folder, .shares = 1, .on_spill = on_spill, .arg = t};
     int rc = head_sorter_open(&t->heads);

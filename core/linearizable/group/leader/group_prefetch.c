@@ -4,7 +4,6 @@
 
 #include "base/prefetch.h"
 #include "core/linearizable/collection/collection.h"
-#include "core/linearizable/collection/collection_row.h"
 #include "core/linearizable/collection/rank_node.h"
 #include "core/linearizable/data/data_request.h"
 
@@ -34,6 +33,7 @@ static bool fetch(const struct group_batch *b, const struct guesses *g)
 
 struct large_collection {
     struct data_head head;
+    struct collection_layout layout;
     struct rank_root root;
 };
 
@@ -46,16 +46,20 @@ static bool is_large_collection(struct group_batch *b, struct slice head_key,
         data_row_decode_head(value, &c->head, &name, &inline_value) != 0 ||
         c->head.size < FROM_SIZE)
         return false;
-    c->root = collection_guess_root(inline_value);
-    return collection_is_type(c->head.type);
+    return collection_is_type(c->head.type) &&
+           collection_layout_decode(&c->head, inline_value, &c->layout, &c->root);
 }
 
-static void add_element(const struct group_batch *b, const struct large_collection *c, uint8_t kind,
-                        uint64_t id, struct guesses *g)
+static struct slice add_element(const struct group_batch *b, const struct large_collection *c,
+                                uint8_t kind, uint64_t id, struct guesses *g)
 {
-    g->keys[g->count] = collection_row_key_in(&g->bytes[g->count], b->shared.state.epoch,
-                                              c->head.generation, kind, id);
-    g->count++;
+    struct data_row_key *key = &g->bytes[g->count];
+    uint64_t epoch = b->shared.state.epoch;
+
+    return g->keys[g->count++] =
+               kind == COLLECTION_ITEM
+                   ? collection_layout_item_key(key, epoch, c->head.generation, &c->layout, id)
+                   : collection_row_key_in(key, epoch, c->head.generation, kind, id);
 }
 
 static struct slice peek(struct group_batch *b, struct slice key)
@@ -117,9 +121,11 @@ static void prefetch_paths(struct group_batch *b, const struct large_collection 
     }
 }
 
-/* A request, and the key of its member's item row if that is known. */
+/* A request, and the id and row key of its member's item if those are known. */
 struct member_guess {
     struct slice request, item;
+    struct hash128 hash;
+    uint64_t id;
 };
 
 /* A new score moves a member from one leaf to another. */
@@ -134,7 +140,9 @@ static void prefetch_scores(struct group_batch *b, const struct large_collection
         return;
     for (const struct member_guess *m = members; m < members + count; m++) {
         bool exists = m->item.len > 0 && group_cold_peek(b, m->item, &value);
-        double old = exists ? collection_guess_score(value) : 0;
+        double old =
+            exists ? collection_guess_score(collection_layout_guess_item(&c->layout, value, m->id))
+                   : 0;
         double score = data_request_guess_score(m->request, old);
 
         if (__builtin_isnan(score) || (exists && score == old))
@@ -147,7 +155,7 @@ static void prefetch_scores(struct group_batch *b, const struct large_collection
     prefetch_paths(b, c, to, inserted, true);
 }
 
-/* A member's index row names its item row, so there may be two rounds. */
+/* The index names a member's item, so there may be two rounds. */
 static void prefetch_members(struct group_batch *b, const struct large_collection *c,
                              struct slice items)
 {
@@ -156,16 +164,18 @@ static void prefetch_members(struct group_batch *b, const struct large_collectio
     struct guesses index, found;
     struct group_item request;
     struct slice member, value;
-    bool needs_items = false;
+    bool needs_items = c->layout.buckets > 0;
 
     index.count = found.count = 0;
     while (group_msg_take_item(&items, &request)) {
         ASSERT(index.count < LIMIT_PREFETCH);
         if (!data_request_guess_member(request.bytes, c->head.type == DATA_ZSET, &member))
             continue;
-        members[index.count] = (struct member_guess){.request = request.bytes};
+        members[index.count] = (struct member_guess){
+            .request = request.bytes, .hash = hash128_seed(member.data, member.len, state->seed)};
         index.keys[index.count] =
-            data_member_index_row(&index.bytes[index.count], state, &c->head, member);
+            collection_layout_index_key(&index.bytes[index.count], state->epoch, &c->head,
+                                        &c->layout, members[index.count].hash);
         index.count++;
         needs_items |= c->head.type != DATA_SET || member.len > DATA_INDEXED_MEMBER;
     }
@@ -174,16 +184,16 @@ static void prefetch_members(struct group_batch *b, const struct large_collectio
     for (uint32_t i = 0; i < index.count; i++) {
         if (!group_cold_peek(b, index.keys[i], &value))
             continue;
-        members[i].item = found.keys[found.count] =
-            data_member_item_row(&found.bytes[found.count], state, &c->head, value);
-        found.count += found.keys[found.count].len > 0;
+        members[i].id = collection_layout_guess_id(&c->head, &c->layout, value, members[i].hash);
+        if (members[i].id != 0)
+            members[i].item = add_element(b, c, COLLECTION_ITEM, members[i].id, &found);
     }
     fetch(b, &found);
     if (c->head.type == DATA_ZSET)
         prefetch_scores(b, c, members, index.count);
 }
 
-/* Pops go on in the leaf of the last one. The items of a queue or a stack have consecutive ids. */
+/* Pops go on in the leaf of the last one. The items of a queue or a stack have consecutive ids, or pages. */
 static void prefetch_pops(struct group_batch *b, const struct large_collection *c,
                           struct slice items, uint32_t count)
 {
@@ -195,6 +205,10 @@ static void prefetch_pops(struct group_batch *b, const struct large_collection *
     if (!group_msg_take_item(&items, &request) || !data_request_guess_pop(request.bytes, &right) ||
         (id = rank_node_guess_end(&b->keyspace, c->head.generation, right, &step)) == 0)
         return;
+    if (collection_layout_may_page(&c->layout, id)) {
+        step = (int64_t)step > 0 ? COLLECTION_PAGE_IDS : -(uint64_t)COLLECTION_PAGE_IDS;
+        count /= 2;
+    }
     for (rows.count = 0; rows.count < count; id += step)
         add_element(b, c, COLLECTION_ITEM, id, &rows);
     fetch(b, &rows);

@@ -205,6 +205,7 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
                                   .get_original = group_cold_get_original,
                                   .put_batch = put_batch,
                                   .delete_span = delete_span,
+                                  .packs = ring_protocol(s->view) >= PROTOCOL_PACKED_ITEMS,
                                   .shared = &b->shared};
 }
 

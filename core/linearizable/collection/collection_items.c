@@ -1,0 +1,156 @@
+/* The items of a collection with element rows, by id: in pages, and in item rows (collection_row.h). Pure. */
+#include "core/linearizable/collection/collection_impl.h"
+#include "core/linearizable/collection/packed_row.h"
+#include "core/linearizable/data/data_count.h"
+
+/* New items fill a page up to FILLED_BYTES, because a write of one item logs its page. Items may then grow until it has
+ * GROWN_BYTES. The rest is for the expiries that a restore shifts. */
+#define FILLED_BYTES 250
+#define GROWN_BYTES  380
+#define SHORT_ITEM   123 /* two fill a page */
+
+/* A seek costs several lookups, so a cursor reads item rows only after so many neighbours. */
+#define CURSOR_STREAK 6
+
+/* What reading an item of a page counts as read besides its bytes. */
+#define READ_COST 16
+
+static struct packed_row *load_page(struct collection *c, uint64_t id, bool is_new)
+{
+    struct packed_row *page = c->txn->packed.page;
+    uint64_t generation = c->key.head.generation, number = id / COLLECTION_PAGE_IDS;
+
+    if (page != NULL && page->number == number && page->generation == generation)
+        return page;
+    return c->txn->packed.page =
+               packed_row_load(c->txn, generation, COLLECTION_ITEM, number, is_new);
+}
+
+/* The page that has an item, and the item's bytes. Otherwise NULL. */
+static struct packed_row *find_page(struct collection *c, uint64_t id, struct slice *bytes)
+{
+    struct packed_row *page =
+        collection_layout_may_page(&c->layout, id) ? load_page(c, id, false) : NULL;
+    size_t slot = id % COLLECTION_PAGE_IDS;
+
+    if (page == NULL || slot >= page->slots || page->starts[slot] == page->starts[slot + 1])
+        return NULL;
+    *bytes = slice_of(page->bytes + page->starts[slot],
+                      (size_t)(page->starts[slot + 1] - page->starts[slot]));
+    return page;
+}
+
+/* Without an item, the slot becomes empty. */
+static void set_slot(struct collection *c, struct packed_row *page, uint64_t id,
+                     const struct encoded *item)
+{
+    size_t slot = id % COLLECTION_PAGE_IDS, before = page->len;
+
+    while (page->slots <= slot)
+        page->starts[++page->slots] = page->len;
+    packed_row_splice(c->txn, page, page->starts[slot],
+                      (size_t)(page->starts[slot + 1] - page->starts[slot]),
+                      item != NULL ? item->parts : NULL, item != NULL ? 4 : 0);
+    for (size_t i = slot + 1; i <= page->slots; i++)
+        page->starts[i] = (uint16_t)(page->starts[i] + page->len - before);
+    page->exists = page->len > 0;
+}
+
+static struct slice item_key(struct data_row_key *key, const struct collection *c, uint64_t id)
+{
+    return collection_row_key(key, c->txn, c->key.head.generation, COLLECTION_ITEM, id);
+}
+
+static bool read_row(struct collection *c, uint64_t id, struct slice *bytes)
+{
+    struct data_row_key key;
+
+    c->streak = c->read_id != 0 && id == c->read_id + 1 ? c->streak + 1 : 0;
+    if (!(c->streak >= CURSOR_STREAK ? data_txn_read_next
+                                     : data_txn_read)(c->txn, item_key(&key, c, id), bytes))
+        return false;
+    c->read_id = id;
+    c->read_bytes = bytes->len;
+    return true;
+}
+
+void collection_items_read(struct collection *c, uint64_t id, struct item *item)
+{
+    struct slice bytes;
+
+    if ((find_page(c, id, &bytes) != NULL ? data_txn_charge(c->txn, READ_COST + bytes.len)
+                                          : read_row(c, id, &bytes)) &&
+        take_item(c, &bytes, item) && bytes.len == 0)
+        return;
+    fail_corrupt(c);
+    *item = (struct item){0};
+}
+
+static void count(struct collection *c, uint64_t id, size_t removed, size_t added)
+{
+    if (data_count_has_item(&c->key.head, id))
+        data_count_adjust(&c->key.head.bytes, removed, added);
+    c->read_id = 0;
+    c->changed = true;
+}
+
+/* The page for a new item, or NULL. An item that does not fit the last page skips to the first id of the next. */
+static struct packed_row *choose_page(struct collection *c, size_t len)
+{
+    uint64_t *id = &c->layout.last_item, slot = *id % COLLECTION_PAGE_IDS;
+
+    if (!c->txn->keyspace->packs || len > SHORT_ITEM)
+        return NULL;
+    struct packed_row *page = load_page(c, *id, slot == 0 || c->layout.first_paged == 0);
+
+    if (c->layout.first_paged == 0)
+        c->layout.first_paged = *id;
+    if (page == NULL || 2 + slot + page->len + len <= FILLED_BYTES)
+        return page;
+    *id += COLLECTION_PAGE_IDS - slot;
+    return load_page(c, *id, true);
+}
+
+uint64_t collection_items_add(struct collection *c, struct item item)
+{
+    struct data_row_key key;
+    struct encoded encoded;
+
+    encode(c, item, &encoded);
+    c->layout.last_item++;
+    struct packed_row *page = choose_page(c, encoded.len);
+    uint64_t id = c->layout.last_item;
+
+    if (page != NULL)
+        set_slot(c, page, id, &encoded);
+    else
+        data_txn_put(c->txn, item_key(&key, c, id), encoded.parts, 4);
+    count(c, id, 0, encoded.len);
+    return id;
+}
+
+size_t collection_items_replace(struct collection *c, uint64_t id, const struct item *item)
+{
+    struct encoded encoded = {0};
+    struct data_row_key key;
+    struct slice old = {0};
+    struct packed_row *page = find_page(c, id, &old);
+
+    if (item != NULL)
+        encode(c, *item, &encoded);
+    bool stays = page != NULL && item != NULL && encoded.len <= SHORT_ITEM &&
+                 1u + page->slots + page->len - old.len + encoded.len <= GROWN_BYTES;
+
+    if (page != NULL)
+        set_slot(c, page, id, stays ? &encoded : NULL);
+    else if (id == c->read_id)
+        old.len = c->read_bytes;
+    else if (data_count_has_item(&c->key.head, id))
+        old.len = data_txn_row_size(c->txn, item_key(&key, c, id));
+    if (item != NULL && !stays)
+        data_txn_put(c->txn, item_key(&key, c, id), encoded.parts, 4);
+    else if (page == NULL)
+        data_txn_delete(c->txn, item_key(&key, c, id));
+    count(c, id, old.len, encoded.len);
+    return old.len;
+}
