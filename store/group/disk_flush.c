@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/linearizable/collection/collection_layout.h"
 #include "core/linearizable/data/data_row.h"
 #include "store/group/disk_btree.h"
 #include "store/runs/runs_fetch.h"
@@ -18,7 +19,8 @@ struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limi
                                  .batch_bytes = limits->step_bytes,
                                  .space = limits->space,
                                  .encoding = limits->encoding,
-                                 .summary_len = data_row_summary_len};
+                                 .summary_len = data_row_summary_len,
+                                 .stays_plain = collection_layout_stays_plain};
 }
 
 int disk_flush_commit(const struct disk_tree *t, const struct disk_flush *f, int err, bool last)

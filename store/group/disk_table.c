@@ -585,8 +585,9 @@ const struct disk_node *disk_table_prefetch_node(const struct disk_table *t, uin
 /* A value that has grown no longer follows its key. The nodes of trees mostly have. */
 void disk_table_prefetch_value(const struct disk_node *n)
 {
-    if ((uintptr_t)n->value - (uintptr_t)n >= PREFETCH_BYTES)
-        prefetch_bytes(n->value, PREFETCH_BYTES);
+    if ((uintptr_t)n->value - (uintptr_t)n + n->value_len > PREFETCH_BYTES)
+        prefetch_bytes(n->value,
+                       min_u64(n->value_len + PREFETCH_LINE, 2 * (uint64_t)PREFETCH_BYTES));
 }
 
 /* The sort compares a few bytes of the keys at a time, and keeps those beside the pointers. So it reads a node once for

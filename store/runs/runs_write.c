@@ -417,7 +417,9 @@ static int encode_value(struct runs_batch *b, struct run_row *row, struct slice 
     if (b->compressed != NULL)
         return packed_write_value(&b->packed, b->compressed, row, large);
     if (state->is_packed && packed_plan_covers(row->value.len)) {
-        const bool compresses = b->options.encoding == RUNS_COMPRESSED && !b->puts_plain;
+        const bool compresses =
+            b->options.encoding == RUNS_COMPRESSED && !b->puts_plain &&
+            (b->options.stays_plain == NULL || !b->options.stays_plain(row->key));
         struct stored_value value = packed_write_plan(&b->packed, compresses, row->key, row->value);
 
         state->least_encoding = min_u64(state->least_encoding, b->options.encoding);

@@ -24,8 +24,9 @@ struct runs_options {
     size_t
         batch_bytes; /* of new or of replaced pages, after which a batch has no room for another range */
     enum runs_space space;
-    enum runs_encoding encoding;  /* more than RUNS_UNPACKED raises a file of version 1 */
-    runs_summary_fn *summary_len; /* NULL: no row gets a summary */
+    enum runs_encoding encoding;           /* more than RUNS_UNPACKED raises a file of version 1 */
+    runs_summary_fn *summary_len;          /* NULL: no row gets a summary */
+    bool (*stays_plain)(struct slice key); /* such a row is not compressed; may be NULL */
     /* The file may take a dictionary of another one that this thread writes with this option. A dictionary holds parts of values, so
      * all those files must belong to one database. */
     bool shares_dictionaries;

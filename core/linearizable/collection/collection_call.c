@@ -122,8 +122,12 @@ static void probe_sampled_item(struct data_txn *dry, const void *context, uint64
     const struct sample *sample = context;
     struct collection c;
 
-    if (collection_is_type(collection_open_any(dry, sample->c->key.name, &c)) &&
-        sampled_rank(sample, i) < collection_size(&c))
+    if (!collection_is_type(collection_open_any(dry, sample->c->key.name, &c)) ||
+        sampled_rank(sample, i) >= collection_size(&c))
+        return;
+    if (sample->removes)
+        collection_remove(&c, sampled_rank(sample, i), 1);
+    else
         collection_at(&c, sampled_rank(sample, i));
 }
 

@@ -51,11 +51,12 @@ static struct place search(struct collection *c, struct hash128 hash)
             ? load_bucket(c, collection_layout_path(c->layout.buckets, hash.high), false)
             : NULL;
     struct slice rest = bucket != NULL ? slice_of(bucket->bytes, bucket->len) : slice_of(NULL, 0);
+    uint64_t found, id;
 
-    for (uint64_t found, id; next_entry(c, &rest, &found, &id);)
-        if (found == collection_layout_short_hash(hash))
-            return (struct place){bucket, id, bucket->len - rest.len};
-    return (struct place){.bucket = bucket};
+    collection_layout_skip_to(&rest, hash);
+    return bucket != NULL && next_entry(c, &rest, &found, &id)
+               ? (struct place){bucket, id, bucket->len - rest.len}
+               : (struct place){.bucket = bucket};
 }
 
 /* The item id in an index row. *value becomes the member, or empty if only the item has that. */

@@ -57,6 +57,21 @@ bool collection_layout_is_packed(struct slice head_row)
            collection_layout_decode(&head, value, &layout, &root) && layout.first_packed != 0;
 }
 
+bool collection_layout_stays_plain(struct slice key)
+{
+    const size_t at = DATA_TABLE_PREFIX + sizeof(uint64_t);
+
+    if (key.len <= at || key.data[0] != DATA_SPACE_EPOCH ||
+        key.data[DATA_TABLE_PREFIX - 1] != DATA_TABLE_ELEMENT)
+        return false;
+    unsigned kind = key.data[at] & 0xf0;
+    size_t id_end = at + 1 + key.data[at] % 16;
+
+    return kind == COLLECTION_ITEM
+               ? key.len == id_end + 1
+               : key.len == id_end && (kind == COLLECTION_NODE || kind == COLLECTION_BUCKET);
+}
+
 /* Items. */
 
 struct slice collection_layout_page_key(struct data_row_key *key, uint64_t epoch,
@@ -172,10 +187,8 @@ uint64_t collection_layout_guess_id(const struct data_head *head,
 
     if (!is_mostly_in_buckets(head, layout))
         return varint_take(&value, &id) && value.len == 0 ? id : 0;
-    while (collection_layout_next_entry(&value, &found, &id))
-        if (found == collection_layout_short_hash(hash))
-            return id;
-    return 0;
+    collection_layout_skip_to(&value, hash);
+    return collection_layout_next_entry(&value, &found, &id) ? id : 0;
 }
 
 struct slice collection_layout_item_key(struct data_row_key *key, uint64_t epoch,

@@ -30,6 +30,9 @@ size_t collection_layout_encode(const struct collection_layout *layout,
 /* Does a collection with this head row need PROTOCOL_PACKED_ITEMS? False for any other value. */
 bool collection_layout_is_packed(struct slice head_row);
 
+/* Is this the key of a node, a page or a bucket? A command needs a few bytes of those, so compression would double its cost. */
+bool collection_layout_stays_plain(struct slice key);
+
 /* Items. An item is in its page, or else in its item row. */
 
 static inline bool collection_layout_may_page(const struct collection_layout *layout, uint64_t id)
@@ -102,6 +105,20 @@ static inline bool collection_layout_next_entry(struct slice *rest, uint64_t *ha
     *hash = load_le64(rest->data) << 8;
     slice_skip(rest, (size_t)(after - rest->data));
     return true;
+}
+
+/* Remove the entries before the one for a hash, or all. It stops at a malformed one too, and decodes no id. */
+static inline void collection_layout_skip_to(struct slice *rest, struct hash128 hash)
+{
+    while (rest->len > COLLECTION_HASH_BYTES &&
+           load_le64(rest->data) << 8 != collection_layout_short_hash(hash)) {
+        size_t last = COLLECTION_HASH_BYTES;
+
+        while (rest->data[last] >= 0x80)
+            if (++last == rest->len)
+                return;
+        *rest = slice_of(rest->data + last + 1, rest->len - last - 1);
+    }
 }
 
 /* Guesses, for probes and prefetching. */

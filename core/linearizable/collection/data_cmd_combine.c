@@ -1,5 +1,6 @@
 /* Unions, intersections and differences of sets and sorted sets. Pure. The result is built in memory, so
  * the destination may be one of the inputs. A member of a plain set has the score 1. */
+#include "base/err.h"
 #include "base/number.h"
 #include "core/linearizable/collection/collection_call.h"
 #include "core/linearizable/data/data_probe.h"
@@ -176,26 +177,49 @@ static void probe_input(struct data_txn *dry, const void *context, uint64_t i)
     item_batch_free(&items);
 }
 
+/* Join the items with equal members, in the order of their inputs. The table is open-addressed, and holds indexes + 1. */
+static void join_duplicates(struct combination *m)
+{
+    struct data_txn *txn = m->call->txn;
+    struct item *items = m->result.items;
+    /* Database 0 has no state row, and so no secret seed. */
+    uint64_t seed = txn->keyspace->lender != NULL
+                        ? txn->keyspace->random_bits(txn->keyspace->context)
+                        : txn->state.seed;
+    size_t slots = 2 * m->result.len + 1, kept = 0;
+    size_t *table = data_txn_hold(txn, slots * sizeof *table) ? calloc(slots, sizeof *table) : NULL;
+
+    if (table == NULL)
+        data_txn_fail(txn, -ERR_NOMEM);
+    for (size_t i = 0; table != NULL && i < m->result.len && item_pause(txn); i++) {
+        struct slice member = items[i].member;
+        size_t at = hash64_seed(member.data, member.len, seed) % slots;
+
+        txn->work += member.len;
+        while (table[at] != 0 && !slice_equal(items[table[at] - 1].member, member))
+            at = at + 1 < slots ? at + 1 : 0;
+        if (table[at] != 0) {
+            items[table[at] - 1].score = aggregate(m, items[table[at] - 1].score, items[i].score);
+        } else {
+            items[kept++] = items[i];
+            table[at] = kept;
+        }
+    }
+    m->result.len = kept;
+    data_txn_release(txn, slots * sizeof *table);
+    free(table);
+}
+
 static void unite(struct combination *m)
 {
     struct data_loop loop = {.end = m->keys, .dry_run = probe_input, .context = m};
-    struct item_batch *result = &m->result;
-    size_t kept = 0;
 
     data_loop_begin(m->call->txn, &loop);
     for (; loop.at < loop.end; loop.at++)
         take(m, &m->inputs[loop.at], 0, UINT64_MAX);
     data_lookahead_end(m->call->txn, &loop.lookahead);
-    item_batch_sort(m->call->txn, result, item_compare_members);
-    for (size_t i = 0; i < result->len && data_txn_pause(m->call->txn); i++) {
-        struct item *items = result->items;
-
-        if (kept > 0 && slice_equal(items[kept - 1].member, items[i].member))
-            items[kept - 1].score = aggregate(m, items[kept - 1].score, items[i].score);
-        else
-            items[kept++] = items[i];
-    }
-    result->len = kept;
+    if (m->keys > 1)
+        join_duplicates(m);
 }
 
 struct lookups {
@@ -283,7 +307,7 @@ static void deliver(struct combination *m)
     } else {
         item_reply_array(call->reply, form, result->len);
     }
-    for (size_t i = 0; i < result->len && data_txn_pause(call->txn); i++)
+    for (size_t i = 0; i < result->len && item_pause(call->txn); i++)
         item_reply(call->reply, form, result->items[i]);
 }
 

@@ -16,6 +16,13 @@ struct item {
     };
 };
 
+/* Like data_txn_pause(), after a step on an item in memory. That is far less work than a row access. */
+static inline bool item_pause(struct data_txn *txn)
+{
+    txn->work += DATA_ACCESS_WORK / 8;
+    return txn->work < txn->keyspace->pause_work ? txn->error == 0 : data_txn_pause(txn);
+}
+
 /* The order of a sorted set: by score, then by member. */
 int item_compare(const struct item *a, const struct item *b);
 int item_compare_members(const struct item *a, const struct item *b);

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/linearizable/collection/item.h"
 
 #include <stdlib.h>
 
@@ -63,7 +64,7 @@ struct packed_row *packed_row_load(struct data_txn *txn, uint64_t generation,
     while (row != NULL && (row->number != number || row->generation != generation))
         row = hashmap_find_next(&row->node);
     if (row != NULL || txn->error != 0)
-        return data_txn_pause(txn) ? row : NULL;
+        return item_pause(txn) ? row : NULL;
     if ((row = allocate(rows)) == NULL) {
         data_txn_fail(txn, -ERR_NOMEM);
         return NULL;

@@ -35,7 +35,21 @@ struct reader {
 
 static uint64_t take_long_number(struct reader *in)
 {
-    uint64_t number = 0;
+    uint64_t number = load_le64(in->p), ends = ~number & UINT64_C(0x8080808080808080);
+
+    /* The ids of leaves that sort by score differ by five to eight bytes. */
+    if (ends != 0) {
+        unsigned len = (unsigned)__builtin_ctzll(ends) / 8 + 1;
+
+        in->p += len;
+        in->malformed |= in->p[-1] == 0;
+        number &= ends ^ (ends - 1);
+        number =
+            (number & UINT64_C(0x007f007f007f007f)) | (number & UINT64_C(0x7f007f007f007f00)) >> 1;
+        number =
+            (number & UINT64_C(0x00003fff00003fff)) | (number & UINT64_C(0x3fff00003fff0000)) >> 2;
+        return (number & UINT64_C(0x0fffffff)) | (number >> 32) << 28;
+    }
     const uint8_t *after = varint_load(in->p, in->p + VARINT_MAX, &number);
 
     in->malformed |= after == NULL;

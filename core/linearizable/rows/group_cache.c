@@ -5,14 +5,14 @@
 
 #include <stdlib.h>
 
-enum { SETS = 2048, WAYS = 4, ROW_BYTES = 190 };
+enum { SETS = 1024, WAYS = 4, ROW_BYTES = 380 };
 
 /* A tag is 0, or the upper bits of a hash with these flags. A row is copied only when it is offered again. Until then its
  * tag lacks TAG_VALID. */
 enum { TAG_VALID = 1, TAG_HIT = 2 };
 
 struct cached_row {
-    uint8_t key_len, value_len;
+    uint16_t key_len, value_len;
     uint8_t bytes[ROW_BYTES];
 };
 
@@ -73,8 +73,8 @@ void group_cache_offer(struct group_cache *cache, struct slice key, uint32_t has
     *tag = offered | (copies ? TAG_VALID : 0);
     if (!copies)
         return;
-    row->key_len = (uint8_t)key.len;
-    row->value_len = (uint8_t)value.len;
+    row->key_len = (uint16_t)key.len;
+    row->value_len = (uint16_t)value.len;
     memcpy(row->bytes, key.data, key.len);
     slice_copy(row->bytes + key.len, value);
 }

@@ -103,7 +103,10 @@ static uint64_t collection_bytes(struct collection *c)
 
         sampled += item.member.len + item.value.len + (type == DATA_ZSET ? sizeof item.score : 0);
     } while (++count < size && count < USAGE_SAMPLES);
-    return size * (sampled / count + (type == DATA_LIST ? ROW_OVERHEAD : 2 * ROW_OVERHEAD));
+    bool is_paged = c->key.head.generation != 0 && c->layout.first_paged != 0;
+    uint64_t overhead = is_paged ? ROW_OVERHEAD / 4 : ROW_OVERHEAD;
+
+    return size * (sampled / count + (type == DATA_LIST ? overhead : 2 * overhead));
 }
 
 /* An estimate of the bytes in the entries of a stream. */

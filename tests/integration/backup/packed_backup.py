@@ -66,8 +66,7 @@ def shifted_ttls_reach_the_fields_in_pages() -> None:
 @case
 def an_unfinished_upgrade_refuses_them_before_it_writes() -> None:
     before = run(held.port(1), 1, READS)
-    result = tool(held.port(1), "restore", "--replace", path("mixed"), status=1)
-    assert "upgrade all nodes first" in result and "nothing was written" in result, result
+    tool(held.port(1), "restore", "--replace", path("mixed"), status=1, says="upgrade all nodes first")
     equal(run(held.port(1), 1, READS), before)
 
 

@@ -468,6 +468,7 @@ static void the_check_of_large_collections_looks_up_no_member(void **state)
     take_backup();
     begin_restore(0);
     assert_true(load(all_records()));
+    lookups = 0;
     real_get = db.leader.keyspace.get;
     db.leader.keyspace.get = count_get;
     int64_t first = step;
@@ -477,6 +478,15 @@ static void the_check_of_large_collections_looks_up_no_member(void **state)
     assert_true(step > first + 1);
     assert_in_range(lookups, 1, MEMBERS / 4);
     expect("SISMEMBER set 2999", ":1");
+}
+
+static void only_an_unfinished_upgrade_refuses_packed_collections(void **state)
+{
+    (void)state;
+    db.leader.keyspace.packs = false;
+    begin_restore(0);
+    assert_int_equal(load(all_records()), !packs);
+    assert_int_equal(strstr((const char *)buf_head(&reply.buf), "upgrade") != NULL, packs);
 }
 
 static void begin_fill(void)
@@ -620,6 +630,7 @@ int main(void)
         TEST(a_delete_from_another_shard_of_the_backup_leaves_the_key),
         TEST(rows_with_a_changed_byte_never_crash_the_restore_or_a_command),
         TEST(a_repeated_step_changes_nothing),
+        TEST(only_an_unfinished_upgrade_refuses_packed_collections),
         TEST(a_watch_from_before_the_restore_fails_in_the_same_era_too),
     };
     const struct CMUnitTest of_batches[] = {

@@ -14,8 +14,9 @@
 #define MOST_GROWTH 5
 #define MOST_BYTES  1000
 
-/* A change of a score rewrites two paths, whose nodes hold scores so that a search reads no item. */
-#define MOST_ZSET_BYTES 1300
+/* A change of a score rewrites two paths, whose nodes hold scores so that a search reads no item. Packed, it also rewrites a page
+ * and the members in two leaves. */
+#define MOST_ZSET_BYTES (packs ? 1800 : 1300)
 #define MOST_ZSET_ROWS  30
 
 /* The sanitizer makes filling several times slower, and adds nothing to the counts. */

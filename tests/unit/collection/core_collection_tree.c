@@ -389,7 +389,8 @@ static bool edit(int added, uint64_t item)
             (tree.root.size - rank) * sizeof *model);
     if (added > 0)
         model[rank] = item;
-    if (rank_tree_edit(&tree, &(struct rank_edit){added, item, scores[item], sorts_before, &item}))
+    if (rank_tree_edit(&tree,
+                       &(struct rank_edit){added, item, scores[item], sorts_before, &item, NULL}))
         return true;
     if (added > 0)
         rank_tree_insert(&tree, rank, item, scores[item]);
@@ -467,8 +468,12 @@ static void an_edit_stays_within_a_damaged_row(void **state)
         for (uint64_t i = 0; i < damage; i++)
             row.bytes[rand_below(&rand, row.len)] = (uint8_t)rand_next(&rand);
         struct rank_entry at = node.entries[1 + rand_below(&rand, node.len - 1)];
-        struct rank_edit change = {rand_below(&rand, 2) ? 1 : -1, at.id,
-                                   at.score + (double)level / 2, is_below, &at.id};
+        struct rank_edit change = {rand_below(&rand, 2) ? 1 : -1,
+                                   at.id,
+                                   at.score + (double)level / 2,
+                                   is_below,
+                                   &at.id,
+                                   NULL};
         bool done = level == 0 ? rank_row_edit_leaf(&row, &change, node.len)
                                : rank_row_edit_branch(&row, &change, &at);
 

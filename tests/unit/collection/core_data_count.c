@@ -130,7 +130,7 @@ static void old_rows_are_counted_while_commands_change_them(void **state)
     for (; count_step(1); steps++, db.leader.now_ms++)
         for (unsigned i = 0; i < 3; i++)
             change_something(&rand);
-    assert_true(steps > 100);
+    assert_true(steps > (packs ? 30 : 100));
     assert_int_equal(rows_in(DATA_TABLE_UNCOUNTED), 0);
     for (unsigned i = 0; i < 300; i++) {
         assert_exact();

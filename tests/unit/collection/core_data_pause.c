@@ -84,7 +84,7 @@ static void long_commands_pause_often_with_the_same_reply_and_effects(void **sta
         struct buf paused = try_command(commands[i], true, 0);
         uint64_t pauses = db.leader.pauses;
 
-        if (pauses < 30 || db.leader.longest_work > LONGEST_WORK)
+        if (pauses < (packs ? 10 : 30) || db.leader.longest_work > LONGEST_WORK)
             fail_msg("%s: %lu pauses, after up to %lu", commands[i], pauses,
                      db.leader.longest_work);
         assert_int_not_equal(buf_head(&plain)[0], '-');

@@ -649,7 +649,7 @@ static void a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down(void **
 
 static void a_row_is_cached_when_it_is_read_again(void **state)
 {
-    static const uint8_t bytes[200] = {7};
+    static const uint8_t bytes[400] = {7};
     struct group_cache cache = {0};
     struct data_row_key row_key;
     struct slice key = data_row_elements(&row_key, 0, 1), value;

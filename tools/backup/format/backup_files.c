@@ -445,7 +445,7 @@ static bool check_manifest(struct archive *a, const char *text, size_t len)
             a, ARCHIVE_MANIFEST,
             "the backup has format %lu, and this version of clockwise reads formats %d to %d",
             version, ARCHIVE_VERSION, ARCHIVE_VERSION_BATCHES);
-    a->has_field_expiry = version >= ARCHIVE_VERSION_FIELDS; /* a later version may have one */
+    a->has_field_expiry = version == ARCHIVE_VERSION_FIELDS;
     a->has_batches = version == ARCHIVE_VERSION_BATCHES;
     parse_manifest(a, text);
     bool valid = files_are_consistent(a) && format_manifest(a, &again) == 0 &&
