@@ -103,6 +103,12 @@ static inline bool take_item(const struct collection *c, struct slice *rest, str
     return !__builtin_isnan(item->score);
 }
 
+/* Scattered writes to so large a collection seldom share a page or a bucket, so each logs and flushes its own. Those are smaller. */
+static inline bool is_large(const struct collection *c)
+{
+    return stored_size(c) > 4096 && !has_type(c, DATA_LIST);
+}
+
 /* collection_items.c: the items in element rows. A change counts their bytes. */
 
 void collection_items_read(struct collection *c, uint64_t id, struct item *item);

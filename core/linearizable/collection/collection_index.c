@@ -4,8 +4,9 @@
 #include "core/linearizable/data/data_request.h"
 
 /* The mean number of entries in a bucket. One that has not split yet has up to twice as many. */
-#define MOST_LOAD   12
-#define FEWEST_LOAD 5
+#define MOST_LOAD       16
+#define LARGE_MOST_LOAD 7
+#define FEWEST_LOAD     3
 
 static struct hash128 hash_of(const struct collection *c, struct slice member)
 {
@@ -166,7 +167,7 @@ void collection_index_add(struct collection *c, struct slice member, uint64_t id
     if (place.bucket != NULL && place.id == 0 &&
         place.bucket->len + entry.len <= sizeof place.bucket->bytes) {
         packed_row_splice(c->txn, place.bucket, place.bucket->len, 0, &entry, 1);
-        if (entries(c) > MOST_LOAD * c->layout.buckets)
+        if (entries(c) > (is_large(c) ? LARGE_MOST_LOAD : MOST_LOAD) * c->layout.buckets)
             split(c);
         return;
     }

@@ -1,13 +1,15 @@
 /* The items of a collection with element rows, by id: in pages, and in item rows (collection_row.h). Pure. */
+#include "base/number.h"
 #include "core/linearizable/collection/collection_impl.h"
 #include "core/linearizable/collection/packed_row.h"
 #include "core/linearizable/data/data_count.h"
 
 /* New items fill a page up to FILLED_BYTES, because a write of one item logs its page. Items may then grow until it has
  * GROWN_BYTES. The rest is for the expiries that a restore shifts. */
-#define FILLED_BYTES 250
-#define GROWN_BYTES  380
-#define SHORT_ITEM   123 /* two fill a page */
+#define FILLED_BYTES       250
+#define LARGE_FILLED_BYTES 144 /* or two items */
+#define GROWN_BYTES        380
+#define SHORT_ITEM         123 /* two fill a page */
 
 /* A seek costs several lookups, so a cursor reads item rows only after so many neighbours. */
 #define CURSOR_STREAK 6
@@ -105,7 +107,10 @@ static struct packed_row *choose_page(struct collection *c, size_t len)
 
     if (c->layout.first_paged == 0)
         c->layout.first_paged = *id;
-    if (page == NULL || 2 + slot + page->len + len <= FILLED_BYTES)
+    size_t most =
+        is_large(c) ? max_u64(LARGE_FILLED_BYTES, min_u64(FILLED_BYTES, 3 * len)) : FILLED_BYTES;
+
+    if (page == NULL || 2 + slot + page->len + len <= most)
         return page;
     *id += COLLECTION_PAGE_IDS - slot;
     return load_page(c, *id, true);

@@ -448,7 +448,7 @@ static void a_store_writes_each_page_and_bucket_once(void **state)
                    is_kind(effect.row.key, COLLECTION_BUCKET, false);
     assert_int_equal(written,
                      rows_of(COLLECTION_ITEM, true) + rows_of(COLLECTION_BUCKET, false) - before);
-    assert_in_range(rows_in(DATA_TABLE_ELEMENT), 1, 2 * 20000 / 5);
+    assert_in_range(rows_in(DATA_TABLE_ELEMENT), 1, 2 * 20000 / 3);
     assert_int_equal(rows_of(COLLECTION_ITEM, false) + rows_of(COLLECTION_INDEX, false), 0);
 }
 
