@@ -153,7 +153,7 @@ static void open_rows(struct collection *c, struct rank_root root)
     if (c->txn->keyspace->packs && c->layout.first_packed == 0)
         c->layout.first_packed = c->layout.last_item + 1;
     rank_tree_open(&c->tree, c->txn, c->key.head.generation, !has_type(c, DATA_LIST), root);
-    c->read_id = 0;
+    c->read_id = c->streak = 0;
     c->tree.scored = has_type(c, DATA_ZSET) ? c->txn->state.counts || c->layout.first_packed != 0
                                             : collection_has_expiries(c);
 }

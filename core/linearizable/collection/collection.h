@@ -36,7 +36,7 @@ struct collection {
     struct collection_layout layout;
     uint64_t found;               /* the id of the item that collection_find() has found last */
     uint64_t read_id, read_bytes; /* of the item row that was read last, or 0 */
-    uint64_t streak;              /* of the item rows before it whose ids were consecutive */
+    uint64_t streak;              /* of the consecutive item rows or pages that were read last */
     struct rank_tree tree;
     uint16_t offsets[COLLECTION_INLINE_ITEMS + 1]; /* of the inline items, and of their end */
 };

@@ -22,8 +22,9 @@ static struct slice index_key(struct data_row_key *key, const struct collection 
 /* Every bucket has a row, so a missing one hides no member. NULL after a failure. */
 static struct packed_row *load_bucket(struct collection *c, uint64_t path, bool is_new)
 {
-    struct packed_row *bucket = packed_row_load(c->txn, c->key.head.generation, COLLECTION_BUCKET,
-                                                collection_layout_bucket(path), is_new);
+    struct packed_row *bucket =
+        packed_row_load(c->txn, c->key.head.generation, COLLECTION_BUCKET,
+                        collection_layout_bucket(path), is_new ? PACKED_ABSENT : PACKED_ANY);
 
     if (bucket != NULL && !bucket->exists && !is_new)
         fail_corrupt(c);

@@ -11,8 +11,10 @@
 #define GROWN_BYTES        380
 #define SHORT_ITEM         123 /* two fill a page */
 
-/* A seek costs several lookups, so a cursor reads item rows only after so many neighbours. */
+/* A seek costs several lookups, and each leaf interrupts the cursor. So it reads rows only after so many neighbours, and pages only
+ * if they have few items. */
 #define CURSOR_STREAK 6
+#define CURSOR_SLOTS  4
 
 /* What reading an item of a page counts as read besides its bytes. */
 #define READ_COST 16
@@ -24,8 +26,14 @@ static struct packed_row *load_page(struct collection *c, uint64_t id, bool is_n
 
     if (page != NULL && page->number == number && page->generation == generation)
         return page;
-    return c->txn->packed.page =
-               packed_row_load(c->txn, generation, COLLECTION_ITEM, number, is_new);
+    bool follows = page != NULL && !page->is_changed && page->number + 1 == number &&
+                   page->exists && page->slots <= CURSOR_SLOTS;
+
+    c->streak = follows ? c->streak + 1 : 0;
+    return c->txn->packed.page = packed_row_load(c->txn, generation, COLLECTION_ITEM, number,
+                                                 is_new                       ? PACKED_ABSENT
+                                                 : c->streak >= CURSOR_STREAK ? PACKED_NEXT
+                                                                              : PACKED_ANY);
 }
 
 /* The page that has an item, and the item's bytes. Otherwise NULL. */

@@ -53,7 +53,7 @@ static struct packed_row *allocate(struct data_packed_rows *rows)
 }
 
 struct packed_row *packed_row_load(struct data_txn *txn, uint64_t generation,
-                                   enum collection_row kind, uint64_t number, bool is_new)
+                                   enum collection_row kind, uint64_t number, enum packed_hint hint)
 {
     struct data_packed_rows *rows = &txn->packed;
     uint64_t hash = number + (generation + kind) * UINT64_C(0x9e3779b97f4a7c15);
@@ -73,7 +73,9 @@ struct packed_row *packed_row_load(struct data_txn *txn, uint64_t generation,
     row->generation = generation;
     row->number = number;
     row->kind = kind;
-    row->exists = row->is_stored = !is_new && data_txn_read(txn, key_of(&key, txn, row), &value);
+    row->exists = row->is_stored =
+        hint != PACKED_ABSENT && (hint == PACKED_NEXT ? data_txn_read_next : data_txn_read)(
+                                     txn, key_of(&key, txn, row), &value);
     if (row->exists && !decode(row, value))
         data_txn_fail(txn, -ERR_CORRUPT);
     if (txn->error != 0) {

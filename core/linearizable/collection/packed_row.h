@@ -18,10 +18,14 @@ struct packed_row {
     uint8_t bytes[COLLECTION_PACKED_BYTES];   /* a page's items, or a bucket's entries */
 };
 
-/* A row that does not exist is empty. With `is_new` the caller knows that it is not stored. The result stays valid until the next
+/* What the caller knows about the stored row. */
+enum packed_hint { PACKED_ANY, PACKED_ABSENT, PACKED_NEXT /* see data_txn_read_next() */ };
+
+/* A row that does not exist is empty. The result stays valid until the next
  * call, and after a change until packed_row_flush(). NULL after a failure of the transaction. */
 struct packed_row *packed_row_load(struct data_txn *txn, uint64_t generation,
-                                   enum collection_row kind, uint64_t number, bool is_new);
+                                   enum collection_row kind, uint64_t number,
+                                   enum packed_hint hint);
 
 /* Replace `old_len` bytes at an offset by the concatenation of `count` parts. They must fit. The row then exists. */
 void packed_row_splice(struct data_txn *txn, struct packed_row *row, size_t at, size_t old_len,
