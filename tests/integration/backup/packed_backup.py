@@ -49,7 +49,8 @@ def a_backup_has_old_and_packed_rows_of_one_collection() -> None:
     tool(source.port(1), "restore", path("held"))
     write(source.port(1), 1, [(verb, key, *NAMES[::2]) for verb, key in (("HDEL", "h"), ("SREM", "s"), ("ZREM", "z"))])
     fill(source.port(1), NAMES)
-    write(source.port(1), 1, [("HPEXPIREAT", "h", EXPIRY_MS + i, "FIELDS", 1, name) for i, name in enumerate(NAMES[::3])])
+    write(source.port(1), 1,
+          [("HPEXPIREAT", "h", EXPIRY_MS + i, "FIELDS", 1, name) for i, name in enumerate(NAMES[::3])])
     tool(source.port(1), "backup", path("mixed"))
     equal(version_of("mixed"), "4")
     restore_and_compare("mixed", source)
