@@ -151,6 +151,9 @@ def health_names_a_key_that_all_replicas_have_lost_until_it_is_deleted() -> None
     equal(cluster.metrics(1).sum("collections_with_lost_pages"), 1)
     equal(cluster.redis(3)("DEL", key), 1)
     fields = fill_randomly(cluster.redis(3), key, 1000)
+    eventually("health no longer names it", lambda: "lost pages" not in cluster.health(3))
+    for k in (1, 2):  # both files were damaged, so neither node had an intact replica to compare with
+        cluster.redis(k)("CW.CLUSTER", "ACCEPT-LOSS")
     eventually("health is OK", lambda: cluster.health(3).startswith("OK"))
     equal(cluster.metrics(1).sum("collections_with_lost_pages"), 0)
     assert contents(cluster.redis(2), key) == fields
