@@ -226,12 +226,12 @@ static void cross_shards(void)
     write = submit(GROUP_WRITE, "SET {%s}a 1", first);
     world_run(ARRIVAL_MS);
     expect_waited(write, submit(0, "EXISTS {%s}a {%s}a", first, second));
-    write = submit(GROUP_WRITE, "DEL {%s}a", first);
-    world_run(ARRIVAL_MS);
-    expect_waited(write, submit(GROUP_WRITE, "DEL {%s}a {%s}a", first, second));
     write = submit(GROUP_WRITE, "SET {%s}new 2", first);
     world_run(ARRIVAL_MS);
     expect_waited(write, submit(0, "WATCH {%s}a {%s}a", first, second));
+    write = submit(GROUP_WRITE, "DEL {%s}a", first);
+    world_run(ARRIVAL_MS);
+    expect_waited(write, submit(GROUP_WRITE, "DEL {%s}a {%s}a", first, second));
 }
 
 static void set_sync_ms(uint64_t ms)
