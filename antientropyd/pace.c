@@ -10,9 +10,11 @@ enum {
     REST_RATE = 256 << 10,  /* slower copies, such as comparisons of equal replicas, are no work */
     SAMPLE_REQUESTS = 100,  /* a sample ends with so many, */
     SAMPLE_MAX_US = 450000, /* ... or after so long */
-    SLOW_SYNC_MS = 25,      /* half of what makes a disk look degraded */
-    COMPETES = 10,          /* looks, until it is tried again without competing */
-    HURRY_PERCENT = 20      /* of the time, workers wait: the idle class would not get on */
+    LEAST_DELAY_US =
+        5000,          /* a shorter one counts as this: it doubles by chance, and harms nobody */
+    SLOW_SYNC_MS = 25, /* half of what makes a disk look degraded */
+    COMPETES = 10,     /* looks, until it is tried again without competing */
+    HURRY_PERCENT = 20 /* of the time, workers wait: the idle class would not get on */
 };
 
 /* Of its time, the worker that has waited most for a CPU. */
@@ -90,6 +92,8 @@ void pace_tick(struct antientropyd *a, uint64_t now_us)
     uint64_t delay_us =
         max_u64(pace_delay_us(&s->requests), s->sync_ms >= SLOW_SYNC_MS ? s->sync_ms * 1000 : 0);
 
+    if (delay_us != 0)
+        delay_us = max_u64(delay_us, LEAST_DELAY_US);
     if (pace_step(&a->pace, delay_us, speed >= REST_RATE ? speed : 0, LEAST_RATE))
         counter_add(a->counters, CTR_repair_yields, 1);
     a->copies->rate = a->pace.rate;
