@@ -372,39 +372,40 @@ static int report(const struct batch *b, bool trace)
     return summary(b->ran - b->failed, b->failed);
 }
 
+static const struct option long_options[] = {{"seeds", required_argument, NULL, 's'},
+                                             {"bug", required_argument, NULL, 'b'},
+                                             {"jobs", required_argument, NULL, 'j'},
+                                             {"nodes", required_argument, NULL, 'n'},
+                                             {"ops", required_argument, NULL, 'o'},
+                                             {"until-failure", no_argument, NULL, 'u'},
+                                             {"trace", no_argument, NULL, 't'},
+                                             {"ring", no_argument, NULL, 'r'},
+                                             {"repair", no_argument, NULL, 'e'},
+                                             {"early", no_argument, NULL, 'E'},
+                                             {"cold", no_argument, NULL, 'c'},
+                                             {"shared", no_argument, NULL, 1},
+                                             {"log", no_argument, NULL, 'l'},
+                                             {"list-bugs", no_argument, NULL, 'L'},
+                                             {"check-replay", no_argument, NULL, 'R'},
+                                             {"groups", no_argument, NULL, 'g'},
+                                             {"shards", no_argument, NULL, 'S'},
+                                             {"mergeable", no_argument, NULL, 'm'},
+                                             {"datacenters", no_argument, NULL, 'd'},
+                                             {"scene", required_argument, NULL, 'N'},
+                                             {"placement", no_argument, NULL, 'P'},
+                                             {"followers", no_argument, NULL, 'F'},
+                                             {"splits", no_argument, NULL, 'p'},
+                                             {"archives", no_argument, NULL, 'A'},
+                                             {"protocol", required_argument, NULL, 'v'},
+                                             {"relaxed", no_argument, NULL, 'x'},
+                                             {"tries", no_argument, NULL, 'Y'},
+                                             {"strings", no_argument, NULL, 'K'},
+                                             {"lagging", no_argument, NULL, 'G'},
+                                             {"help", no_argument, NULL, 'h'},
+                                             {NULL, 0, NULL, 0}};
+
 int main(int argc, char **argv)
 {
-    static const struct option options[] = {{"seeds", required_argument, NULL, 's'},
-                                            {"bug", required_argument, NULL, 'b'},
-                                            {"jobs", required_argument, NULL, 'j'},
-                                            {"nodes", required_argument, NULL, 'n'},
-                                            {"ops", required_argument, NULL, 'o'},
-                                            {"until-failure", no_argument, NULL, 'u'},
-                                            {"trace", no_argument, NULL, 't'},
-                                            {"ring", no_argument, NULL, 'r'},
-                                            {"repair", no_argument, NULL, 'e'},
-                                            {"early", no_argument, NULL, 'E'},
-                                            {"cold", no_argument, NULL, 'c'},
-                                            {"shared", no_argument, NULL, 1},
-                                            {"log", no_argument, NULL, 'l'},
-                                            {"list-bugs", no_argument, NULL, 'L'},
-                                            {"check-replay", no_argument, NULL, 'R'},
-                                            {"groups", no_argument, NULL, 'g'},
-                                            {"shards", no_argument, NULL, 'S'},
-                                            {"mergeable", no_argument, NULL, 'm'},
-                                            {"datacenters", no_argument, NULL, 'd'},
-                                            {"scene", required_argument, NULL, 'N'},
-                                            {"placement", no_argument, NULL, 'P'},
-                                            {"followers", no_argument, NULL, 'F'},
-                                            {"splits", no_argument, NULL, 'p'},
-                                            {"archives", no_argument, NULL, 'A'},
-                                            {"protocol", required_argument, NULL, 'v'},
-                                            {"relaxed", no_argument, NULL, 'x'},
-                                            {"tries", no_argument, NULL, 'Y'},
-                                            {"strings", no_argument, NULL, 'K'},
-                                            {"lagging", no_argument, NULL, 'G'},
-                                            {"help", no_argument, NULL, 'h'},
-                                            {NULL, 0, NULL, 0}};
     struct batch b = {.first = 1,
                       .last = 20,
                       .jobs = 1,
@@ -416,7 +417,7 @@ int main(int argc, char **argv)
     bool trace = false;
     int mode = 0, c;
 
-    while ((c = getopt_long(argc, argv, "", options, NULL)) != -1) {
+    while ((c = getopt_long(argc, argv, "", long_options, NULL)) != -1) {
         if (c == 's' && parse_seeds(optarg, &b))
             continue;
         else if (c == 'b')
