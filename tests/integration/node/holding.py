@@ -126,6 +126,8 @@ def a_new_node_holds_its_replicas_only_after_its_join():
 
 @case
 def the_nodes_that_take_over_replicas_stay_in_service():
+    for i in range(KEYS):  # the nodes may still have their old copies of node 4's partitions
+        cluster.retry(1, 0, "SET", f"new{i}", VALUE)
     set_bandwidth("64kb", (*NODES, 4))
     cluster.admin(1, "leave", "node4")
     cluster.admin(1, "commit", cluster.admin(1, "plan")["plan"])
