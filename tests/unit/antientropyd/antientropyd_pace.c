@@ -1,7 +1,7 @@
 /* What antientropyd takes for the clients' delay and for work, and what the copies get then. */
 #include "tests/unit/kit/antientropyd_kit.h"
 
-enum { MIB = 1 << 20, STEP = 40 * MIB, LOOK_US = 100000, REST_US = 2000, SLOW_US = 9000 };
+enum { MIB = 1 << 20, STEP = 40 * MIB, LOOK_US = 100000, REST_US = 2000, SLOW_US = 12000 };
 
 #define FULL_SPEED (UINT64_C(10) * STEP)
 
@@ -38,6 +38,7 @@ static void copies_give_way_to_slow_clients(void **state)
 {
     (void)state;
     pass(10, 200, REST_US, STEP);
+    pass(10, 200, 4 * (uint64_t)REST_US, STEP);
     assert_int_equal(budget.rate, 0);
     pass(2, 200, SLOW_US, STEP);
     assert_int_equal(budget.rate, FULL_SPEED / 2);
