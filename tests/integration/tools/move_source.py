@@ -77,7 +77,7 @@ def no_batch_of_the_tool_exceeds_a_limit_that_the_single_commands_keep():
           database(cluster.port(1), 1) as target, Proxy(cluster.port(1), lose_reply) as node):
         source("SADD", "dense", *range(-25000, 25000))
         with Follower(cluster, url(port), "--db", 1, port=node.port) as tool:
-            source("SADD", "all", *(f"user:{i}" for i in range(3000)))
+            source("SADD", "all", *(f"user:{i:0150}" for i in range(3000)))  # too long to share rows
             tool.catch_up(source, 1)
             tool.freeze()
             fill(source, [words for i in range(30) for words in (("SUNIONSTORE", i, "all"), ("RPUSH", "once", i))])

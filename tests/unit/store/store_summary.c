@@ -327,7 +327,7 @@ static void the_final_check_of_a_large_file_takes_steps(void **state)
 
     (void)state;
     open_store();
-    write_keys(0, KEYS, LARGE);
+    write_keys(0, KEYS, 2 * (size_t)LARGE);
     settle();
     close_in_old_format();
     assert_int_equal(snapshot_open(&s, dir, P, KIT_Q), 0);
