@@ -564,6 +564,24 @@ static void take_outcome(struct coord *c, const struct asker *from, uint64_t id,
         coord_forward_done(c, r, m);
 }
 
+/* True if a new request has replaced `r`. Without room for one, the first attempt goes on, and meets the next refusal. */
+static bool repeat(struct coord *c, struct request *r, const struct msg_PLACEMENT *placement)
+{
+    struct repetition next;
+    bool replaced = false;
+
+    if (r == NULL || !coord_repeat_plan(c, r, placement, &next))
+        return false;
+    if (r->kind == REQUEST_QUERY)
+        coord_query_set_place(c, r, &next.place);
+    else if (r->kind == REQUEST_PUT)
+        replaced = coord_put_repeat(c, r, &next.place, next.key) == 0;
+    else
+        replaced = coord_get_repeat(c, r, &next.place, next.key) == 0;
+    coord_count(c, COORD_REPEATED, replaced);
+    return replaced;
+}
+
 void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const struct msg *m,
                    uint64_t now_us, uint64_t wall_ms)
 {
@@ -623,7 +641,7 @@ void coord_receive(struct coord *c, uint16_t member, uint16_t worker, const stru
         coord_query_take(c, &m->u.QUERY_DONE);
         break;
     case MSG_PLACEMENT:
-        coord_repeat_take_placement(c, &m->u.PLACEMENT);
+        repeat(c, table_find(&c->table, m->u.PLACEMENT.request), &m->u.PLACEMENT);
         break;
     case MSG_FETCH_PAGES:
     case MSG_PAGES:
@@ -708,7 +726,7 @@ static void tick_put(struct coord *c, struct request *r)
 {
     struct put *p = &r->u.put;
 
-    if (c->now_us >= p->again_us && coord_repeat_with_view(c, r))
+    if (c->now_us >= p->again_us && repeat(c, r, NULL))
         return;
     p->live = coord_liveness(c, r, p->setup.primaries, p->answered);
     coord_put_event(c, r, (struct put_event){.kind = PUT_ON_TIME});
@@ -721,7 +739,7 @@ static void tick_get(struct coord *c, struct request *r)
     /* Only a queued acknowledgement can wake a read that waits for its own replica. */
     if (g->setup.blocking && !g->answered && g->local && !g->local_durable && !g->local_lags)
         ASSERT(c->acks.head != c->acks.tail);
-    if (c->now_us >= g->again_us && coord_repeat_with_view(c, r))
+    if (c->now_us >= g->again_us && repeat(c, r, NULL))
         return;
     g->live = coord_liveness(c, r, g->setup.primaries, g->answered);
     coord_get_event(c, r, (struct get_event){.kind = GET_ON_TIME});
@@ -729,7 +747,7 @@ static void tick_get(struct coord *c, struct request *r)
 
 static void tick_query(struct coord *c, struct request *r)
 {
-    if (!coord_repeat_with_view(c, r))
+    if (!repeat(c, r, NULL))
         coord_query_continue(c, r);
 }
 

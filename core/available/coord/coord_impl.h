@@ -677,10 +677,18 @@ void coord_forward_done(struct coord *c, struct request *r, const struct msg *m)
 void coord_forward_lost(struct coord *c, struct request *r, bool timeout);
 uint64_t coord_forward_due(const struct request *r);
 
-/* coord_repeat.c. Repeat the request that a PLACEMENT names, if it has no reply yet and the lists are newer. Invalid lists are ignored. */
-void coord_repeat_take_placement(struct coord *c, const struct msg_PLACEMENT *m);
-/* The same with this worker's view, for a REQUEST_PUT, REQUEST_GET or REQUEST_QUERY. true: `r` has been replaced, and may have ended. */
-bool coord_repeat_with_view(struct coord *c, struct request *r);
+/* coord_repeat.c. The next attempt of a request. Its place may point to its lists. */
+struct repetition {
+    struct place place;
+    struct slice key;
+    struct borrowed_walk borrowed;
+    struct ring_walk other;
+};
+
+/* Plan it with the lists of `m`, or of the view if that is NULL. False if the request has its reply, or the lists are invalid or
+ * no newer. */
+bool coord_repeat_plan(struct coord *c, const struct request *r, const struct msg_PLACEMENT *m,
+                       struct repetition *next);
 
 /* coord_park.c. Writes of one key are carried out in the order in which they came: one that comes while another
  * is parked has to be parked, too. */

@@ -12,10 +12,6 @@
  * its deadline, and follows the coordinator's own view as soon as that is newer. */
 #include "core/available/coord/coord_impl.h"
 
-#include "base/check.h"
-#include "core/available/coord/coord_event.h"
-#include "core/available/coord/coord_query.h"
-
 /* A write that is only delayed has its quorum. */
 static bool needs_replicas(const struct request *r)
 {
@@ -43,32 +39,6 @@ static bool locate(struct coord *c, const struct request *r, struct slice *key, 
            (place->mine || r->kind == REQUEST_QUERY);
 }
 
-/* Without room for a second attempt, the first one goes on, and meets the next refusal. */
-static bool repeat(struct coord *c, struct request *r, const struct place *place, struct slice key)
-{
-    bool replaced = false;
-
-    ASSERT(needs_replicas(r));
-    if (!is_newer(place, r) || c->now_us >= r->deadline_us || COORD_BUG(OLDER_RING_KEPT))
-        return false;
-    if (r->kind == REQUEST_QUERY)
-        coord_query_set_place(c, r, place);
-    else if (r->kind == REQUEST_PUT)
-        replaced = coord_put_repeat(c, r, place, key) == 0;
-    else
-        replaced = coord_get_repeat(c, r, place, key) == 0;
-    coord_count(c, COORD_REPEATED, replaced);
-    return replaced;
-}
-
-bool coord_repeat_with_view(struct coord *c, struct request *r)
-{
-    struct place place;
-    struct slice key;
-
-    return needs_replicas(r) && locate(c, r, &key, &place) && repeat(c, r, &place, key);
-}
-
 /* Members are named by their IDs, because two rings may give a member different indices. */
 static bool decode_walk(const struct ring_view *view, struct slice ids, uint8_t primaries,
                         struct ring_walk *out)
@@ -94,23 +64,25 @@ static bool decode_walk(const struct ring_view *view, struct slice ids, uint8_t 
     return true;
 }
 
-void coord_repeat_take_placement(struct coord *c, const struct msg_PLACEMENT *m)
+static bool borrow(struct coord *c, const struct msg_PLACEMENT *m, struct repetition *next)
 {
-    struct request *r = table_find(&c->table, m->request);
     bool moves = m->phase != RING_SETTLED;
-    struct borrowed_walk borrowed = {.epoch = m->epoch, .phase = m->phase};
-    struct ring_walk other;
-    struct place place;
-    struct slice key;
 
-    if (r == NULL || !needs_replicas(r) || !locate(c, r, &key, &place) ||
-        COORD_BUG(PLACEMENT_IGNORED))
-        return;
-    if (m->proposer.len != NODE_ID_BYTES || m->phase > RING_CLOSED ||
-        !decode_walk(c->view, m->walk, m->primaries, &borrowed.walk) ||
-        (moves && !decode_walk(c->view, m->other, m->other_primaries, &other)))
-        return;
-    memcpy(borrowed.proposer.b, m->proposer.data, NODE_ID_BYTES);
-    coord_borrow(c, &place, &borrowed, moves ? &other : NULL);
-    repeat(c, r, &place, key);
+    next->borrowed = (struct borrowed_walk){.epoch = m->epoch, .phase = m->phase};
+    if (COORD_BUG(PLACEMENT_IGNORED) || m->proposer.len != NODE_ID_BYTES ||
+        m->phase > RING_CLOSED ||
+        !decode_walk(c->view, m->walk, m->primaries, &next->borrowed.walk) ||
+        (moves && !decode_walk(c->view, m->other, m->other_primaries, &next->other)))
+        return false;
+    memcpy(next->borrowed.proposer.b, m->proposer.data, NODE_ID_BYTES);
+    coord_borrow(c, &next->place, &next->borrowed, moves ? &next->other : NULL);
+    return true;
+}
+
+bool coord_repeat_plan(struct coord *c, const struct request *r, const struct msg_PLACEMENT *m,
+                       struct repetition *next)
+{
+    return needs_replicas(r) && locate(c, r, &next->key, &next->place) &&
+           (m == NULL || borrow(c, m, next)) && is_newer(&next->place, r) &&
+           c->now_us < r->deadline_us && !COORD_BUG(OLDER_RING_KEPT);
 }
