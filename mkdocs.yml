@@ -54,7 +54,6 @@ nav:
       - performance.md
       - info.md
       - metrics.md
-      - counters.md
       - glossary.md
       - clockwise(1): man/clockwise.1.md
       - clockwised(8): man/clockwised.8.md

@@ -91,4 +91,12 @@ def each_man_page_has_the_options_of_its_program():
         equal(*(sorted(set(re.findall(r"--[a-z][a-z-]+", text))) for text in (documented, usage)), f"{page}:")
 
 
+@case
+def the_dump_tool_describes_every_counter():
+    declared = re.findall(r"^X\((\w+),", read("shm/counter.def"), re.M)
+    listing = subprocess.check_output([os.path.join(BUILD, "clockwise-shmdump"), "--counters"], text=True)
+    assert declared
+    equal(re.findall(r"^ *(\w+) +[A-Z]+ +(?:counter|gauge) +\S", listing, re.M), declared)
+
+
 finish()
