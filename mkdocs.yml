@@ -47,6 +47,7 @@ nav:
       - datacenters.md
       - failover.md
       - upgrading.md
+      - changelog.md
   - Reference:
       - commands.md
       - configuration.md

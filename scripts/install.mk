@@ -24,7 +24,7 @@ $(call $(1),644,$(SYSUSERDIR),packaging/sysusers.d/clockwise.conf)
 $(call $(1),644,$(COMPLETIONDIR),packaging/bash-completion/clockwise)
 $(call $(1),644,$(MANDIR)/man8,$(wildcard docs/man/*.8))
 $(call $(1),644,$(MANDIR)/man1,$(wildcard docs/man/*.1))
-$(call $(1),644,$(DOCDIR),$(MANUAL) $(wildcard docs/*.png docs/*.svg) packaging/clockwise.conf.example packaging/main.conf LICENSE)
+$(call $(1),644,$(DOCDIR),$(MANUAL) $(wildcard docs/*.png docs/*.svg) packaging/clockwise.conf.example packaging/main.conf CHANGELOG.md LICENSE)
 $(call $(1),644,$(DOCDIR)/internals,$(wildcard docs/internals/*.md))
 $(call $(1),644,$(DOCDIR)/monitoring,packaging/monitoring/alerts.yml packaging/monitoring/dashboard.json)
 endef

@@ -17,7 +17,8 @@ from mkdocs.structure.files import File
 from mkdocs.structure.toc import get_toc
 
 ROOT = Path(__file__).resolve().parents[2]
-OUTSIDE_DOCS = {"internals/architecture.md": "ARCHITECTURE.md", "internals/contributing.md": "CONTRIBUTING.md",
+OUTSIDE_DOCS = {"changelog.md": "CHANGELOG.md",
+                "internals/architecture.md": "ARCHITECTURE.md", "internals/contributing.md": "CONTRIBUTING.md",
                 "internals/benchmarks.md": "tests/load/README.md",
                 "clockwise.conf.example": "packaging/clockwise.conf.example",
                 "alerts.yml": "packaging/monitoring/alerts.yml",

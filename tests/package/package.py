@@ -68,7 +68,7 @@ def the_package_has_man_pages_completion_and_the_manual():
         host.sh(f"bash -c '. /usr/share/bash-completion/bash_completion; __load_completion {program} && "
                 f"complete -p {program}'")
     wanted = [*glob.glob("**/*.md", root_dir=f"{ROOT}/docs", recursive=True), "clockwise.conf.example",
-              "monitoring/alerts.yml", "monitoring/dashboard.json"]
+              "CHANGELOG.md", "monitoring/alerts.yml", "monitoring/dashboard.json"]
     equal([path for path in wanted if not host.exists(f"/usr/share/doc/clockwise/{path}")], [])
     equal(host.sh("dpkg-query -W -f '${Conffiles}' clockwise").split()[0], "/etc/clockwise/main.conf")
 

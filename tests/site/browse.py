@@ -100,7 +100,7 @@ def a_broken_link_or_an_unlisted_page_fails_the_build():
     with tempfile.TemporaryDirectory(prefix="cw-") as folder:
         for path in ("docs", "packaging", "scripts/site", "tests/load"):
             shutil.copytree(Path(ROOT, path), Path(folder, path))
-        for path in ("mkdocs.yml", "ARCHITECTURE.md", "CONTRIBUTING.md"):
+        for path in ("mkdocs.yml", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"):
             shutil.copy(Path(ROOT, path), folder)
         Path(folder, "docs/new.md").write_text("# New\n\n[a](absent.md) [b](limits.md#absent) ![c](absent.png)\n")
         done = subprocess.run(["/usr/bin/mkdocs", "build"], cwd=folder, capture_output=True, text=True)
