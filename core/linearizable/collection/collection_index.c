@@ -199,11 +199,6 @@ void collection_index_remove(struct collection *c, struct slice member, uint64_t
     }
 }
 
-static bool precedes(struct hash128 a, struct hash128 b)
-{
-    return a.high < b.high || (a.high == b.high && a.low < b.low);
-}
-
 static uint64_t seek_entry(struct collection *c, struct hash128 *hash)
 {
     const struct hash128 from = *hash;
@@ -216,7 +211,8 @@ static uint64_t seek_entry(struct collection *c, struct hash128 *hash)
         if (bucket == NULL)
             return 0;
         for (struct slice rest = {bucket->bytes, bucket->len}; next_entry(c, &rest, &found, &id);) {
-            if (!precedes((struct hash128){found, 0}, from) && (first == 0 || found < hash->high)) {
+            if (!hash128_is_below((struct hash128){found, 0}, from) &&
+                (first == 0 || found < hash->high)) {
                 *hash = (struct hash128){found, 0};
                 first = id;
             }
@@ -242,7 +238,7 @@ uint64_t collection_index_seek(struct collection *c, struct hash128 *hash)
     struct hash128 found = {load_be64(row.key.data + prefix.len),
                             load_be64(row.key.data + prefix.len + 8)};
 
-    if (id != 0 && precedes(*hash, found))
+    if (id != 0 && hash128_is_below(*hash, found))
         return id;
     *hash = found;
     return take_id(c, &row.value);
