@@ -149,8 +149,6 @@ int flush_backfill(struct flush *f);
 
 /* As flush_begin(), in a file that then has the table of collection pages. */
 int flush_pages_begin(struct flush *f);
-/* Put one page into that transaction, which has room for it. */
-void flush_pages_add(struct flush *f, struct slice key, struct slice page);
 /* Write the pages of the frozen buffer, or its removals. */
 int flush_pages_put(struct flush *f);
 int flush_pages_remove(struct flush *f);

@@ -5,7 +5,7 @@
 #include "base/number.h"
 #include "store/vnode/vnode_pages.h"
 
-enum { YIELD_ROWS = 32, USUAL_PAGE_BYTES = 2048 };
+enum { YIELD_ROWS = 32 };
 
 /* A comparison of the entries themselves would miss the CPU's cache. */
 struct sorted_page {
@@ -30,13 +30,6 @@ int flush_pages_begin(struct flush *f)
     return err != 0 ? err : flush_begin(f);
 }
 
-/* Each lookup of a member would decompress its leaf. A page beyond the usual size is mostly one long member, which is worth that. */
-void flush_pages_add(struct flush *f, struct slice key, struct slice page)
-{
-    (page.len > USUAL_PAGE_BYTES ? runs_put : runs_put_plain)(f->txn.batch, LMDB_COLLECTIONS, key,
-                                                              page);
-}
-
 /* Write entries from *at on in one transaction, and advance *at. */
 static int write_batch(struct flush *f, const struct sorted_page *entries, uint32_t count,
                        uint32_t *at)
@@ -56,7 +49,7 @@ static int write_batch(struct flush *f, const struct sorted_page *entries, uint3
         if (e->page == NULL)
             runs_delete(f->txn.batch, LMDB_COLLECTIONS, key);
         else
-            flush_pages_add(f, key, slice_of(e->page, e->len));
+            runs_put(f->txn.batch, LMDB_COLLECTIONS, key, slice_of(e->page, e->len));
         f->bytes += e->len;
     }
     f->early = true;

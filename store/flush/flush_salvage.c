@@ -99,7 +99,7 @@ static int save_page(void *arg, struct slice key, struct slice page)
     if (err != 0)
         return err;
     s->bytes += key.len + page.len;
-    flush_pages_add(s->f, key, page);
+    runs_put(s->f->txn.batch, LMDB_COLLECTIONS, key, page);
     return 0;
 }
 

@@ -27,7 +27,6 @@ struct runs_batch {
     int error;
     unsigned written_tables; /* a bit for each */
     uint64_t large_bytes;
-    bool puts_plain;
     const struct stored_value
         *compressed; /* the value of the change that is being added, or NULL */
     struct buf expanded;
@@ -417,8 +416,9 @@ static int encode_value(struct runs_batch *b, struct run_row *row, struct slice 
     if (b->compressed != NULL)
         return packed_write_value(&b->packed, b->compressed, row, large);
     if (state->is_packed && packed_plan_covers(row->value.len)) {
+        /* Each lookup of a member would decompress its page. */
         const bool compresses =
-            b->options.encoding == RUNS_COMPRESSED && !b->puts_plain &&
+            b->options.encoding == RUNS_COMPRESSED && b->table != LMDB_COLLECTIONS &&
             (b->options.stays_plain == NULL || !b->options.stays_plain(row->key));
         struct stored_value value = packed_write_plan(&b->packed, compresses, row->key, row->value);
 
@@ -554,13 +554,6 @@ bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key)
 void runs_put(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value)
 {
     add_change(b, table, &(struct run_row){key, value, RUN_VALUE});
-}
-
-void runs_put_plain(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value)
-{
-    b->puts_plain = true;
-    runs_put(b, table, key, value);
-    b->puts_plain = false;
 }
 
 void runs_put_stored(struct runs_batch *b, enum lmdb_db table, struct slice key,

@@ -60,9 +60,6 @@ bool runs_has_room(struct runs_batch *b, enum lmdb_db table, struct slice key);
 void runs_put(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value);
 void runs_delete(struct runs_batch *b, enum lmdb_db table, struct slice key);
 
-/* As runs_put(), without trying to compress the value. */
-void runs_put_plain(struct runs_batch *b, enum lmdb_db table, struct slice key, struct slice value);
-
 /* As runs_put(), for a value of a copy. One that is compressed stays so, unless the encoding forbids that. Rows that follow all
  * others of their range become ranges of their own, so a copy that brings some MiB in each batch merges nothing. */
 void runs_put_stored(struct runs_batch *b, enum lmdb_db table, struct slice key,

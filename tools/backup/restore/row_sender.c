@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "base/number.h"
+#include "core/linearizable/collection/collection_layout.h"
 #include "core/linearizable/value/data_restore.h"
 #include "core/protocol.h"
 
@@ -84,7 +85,7 @@ static bool add_to_batch(struct row_sender *s, uint32_t shard, const struct arch
         return false;
     if (t->plain_bytes == 0)
         row_batch_begin(&t->writer, &t->batch);
-    if (!stored_value_is_compressed(&value))
+    if (!stored_value_is_compressed(&value) && !collection_layout_stays_plain(row->key))
         value = packed_plan_store(&s->history, value.bytes, 0, &s->scratch);
     row_batch_add(&t->writer, row->key, &value);
     t->plain_bytes += plain_bytes;
