@@ -85,6 +85,10 @@ static unsigned peer_at(const struct worker *w, uint16_t member)
 
 static int host_send(void *arg, uint16_t member, uint16_t worker, const struct msg *m)
 {
+    const struct worker *w = arg;
+
+    if (m->kind == MSG_GET_DONE && m->u.GET_DONE.reply.len > 0)
+        query_check_try(w->sim, w->node, m->u.GET_DONE.object, m->u.GET_DONE.reply);
     return net_send(arg, peer_at(arg, member), worker, m);
 }
 
@@ -537,6 +541,7 @@ static int request_get(struct worker *w, const struct request *r, uint64_t token
     /* Some are like the read before a delete that is retried. */
     if (r->client >= 0 && token % 16 == 0 && r->acked_before > 0)
         get.request_id = s->write[s->key[r->key].acked[token % r->acked_before]].request_id;
+    query_add_try(s, r, &get);
     return coord_get(w->coord, token, &get, s->now, node_wall_ms(s, w->node));
 }
 

@@ -263,7 +263,8 @@ void coord_answer_get(struct coord *c, const struct asker *asker, const struct c
                                    .need = reply->need,
                                    .got = reply->got,
                                    .object = reply->object}};
-    coord_tell(c, asker, &m);
+
+    coord_query_tell_read(c, asker, &m);
 }
 
 void coord_answer_held(struct coord *c, const struct asker *asker, struct coord_reply *reply,
@@ -432,6 +433,8 @@ void coord_serve_get(struct coord *c, const struct asker *asker, const struct ms
     struct place place;
     int rc = check_place(c, asker, get->key, get->position_low, get->position_high, &place);
 
+    if (get->commands.len > 0)
+        coord_query_keep(c, asker, get->commands);
     if (rc == 0)
         rc = coord_get_here(c, asker, &place, get, coord_deadline(c, get->timeout_ms));
     if (rc != 0)

@@ -60,9 +60,10 @@ struct coord_reply {
     int status; /* 0 or a negated enum err */
     uint8_t need,
         got; /* of a write, or with -ERR_NOQUORUM or -ERR_NOPRIMARIES: what was needed and what came */
-    uint32_t flags;       /* writes: enum put_result_flags */
-    struct slice context; /* writes with PUT_WANT_CONTEXT: text */
-    struct slice object;  /* reads: merged encoded object, empty if nothing is known;
+    uint32_t flags; /* writes: enum put_result_flags */
+    struct slice
+        context; /* writes with PUT_WANT_CONTEXT: text; reads: the reply to their commands, if any */
+    struct slice object; /* reads: merged encoded object, empty if nothing is known;
                                writes with PUT_RETURN_OLD: the object before */
 };
 

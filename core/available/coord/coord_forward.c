@@ -437,13 +437,16 @@ after_message(struct coord *c, const struct request *r, const struct msg_GET *ge
 
 /* Send a read to the first candidate from index `from` on that can be sent to. If there is none, it
  * goes on waiting for those who have it, or has failed if `waiting` is false: nobody has. */
-__attribute__((always_inline)) static inline void
-send_get_of(struct coord *c, struct request *r, struct slice key, uint8_t from, bool waiting)
+__attribute__((always_inline)) static inline void send_get_of(struct coord *c, struct request *r,
+                                                              struct slice key,
+                                                              struct slice commands, uint8_t from,
+                                                              bool waiting)
 {
     struct msg m, after;
 
     m.kind = MSG_GET;
     get_message(c, r, key, &m.u.GET);
+    m.u.GET.commands = commands.len <= COORD_TRY_BYTES ? commands : slice_of(NULL, 0);
     const struct msg *sent = r->context.len == 0 ? &m : after_message(c, r, &m.u.GET, &after);
 
     for (uint8_t i = from; i < r->u.forward.count; i++) {
@@ -474,7 +477,8 @@ send_get_of(struct coord *c, struct request *r, struct slice key, uint8_t from, 
 static void send_get(struct coord *c, struct request *r, uint8_t from, bool waiting)
 {
     buf_clear(c->scratch_b);
-    send_get_of(c, r, hold_bytes(&c->holds, &r->key, c->scratch_b), from, waiting);
+    send_get_of(c, r, hold_bytes(&c->holds, &r->key, c->scratch_b), slice_of(NULL, 0), from,
+                waiting);
 }
 
 __attribute__((always_inline)) static inline int
@@ -497,7 +501,7 @@ forward_get(struct coord *c, const struct asker *asker, const struct place *plac
     r->u.forward.r = get->r;
     r->u.forward.pr = get->pr;
     r->u.forward.flags = get->flags;
-    send_get_of(c, r, get->key, 0, false);
+    send_get_of(c, r, get->key, get->commands, 0, false);
     return 0;
 }
 
@@ -554,6 +558,7 @@ void coord_forward_done(struct coord *c, struct request *r, const struct msg *m)
                   &(struct coord_reply){.status = -(int)done->status,
                                         .need = done->need,
                                         .got = done->got,
+                                        .context = done->reply,
                                         .object = done->object});
 }
 

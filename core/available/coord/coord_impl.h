@@ -388,6 +388,15 @@ struct suspicion {
     uint64_t until_us;
 };
 
+/* The commands that have come with another worker's read. A later read may take their place, and then they run as a query. */
+enum { COORD_TRIES = 512, COORD_TRY_BYTES = 240 };
+
+struct kept_try {
+    uint64_t id; /* as in struct asker */
+    uint16_t member, worker, len;
+    uint8_t commands[COORD_TRY_BYTES];
+};
+
 struct coord {
     uint32_t magic;
     uint16_t worker;
@@ -396,6 +405,7 @@ struct coord {
     const struct ring_view *view;
     const struct ring_index *index;
     bool has_remote_sites;
+    bool has_tries;               /* `tries` is initialised */
     bool has_degraded;            /* some member has a cause */
     uint8_t degraded;             /* this node's enum degraded_cause */
     bool refuses_clients;         /* the local data centre does not serve database 0 */
@@ -447,7 +457,9 @@ struct coord {
     uint32_t forgotten_count;
     struct request_id forgotten[2 * LIMIT_IDS]; /* what the heir has heard of */
     uint8_t unpacked[OBJECT_PACK_ROOM];         /* a row of a batch */
-    uint8_t after_key[LIMIT_KEY];               /* last: it stays untouched without such reads */
+    uint8_t after_key[LIMIT_KEY];               /* from here on, untouched without such reads */
+    struct object tried;
+    struct kept_try tries[COORD_TRIES];
 };
 
 /* First of all in each call from outside. */

@@ -6,6 +6,7 @@
 #include "core/available/coord/coord_cold.h"
 #include "core/available/coord/coord_large.h"
 #include "core/available/large/large_command.h"
+#include "core/available/object/object_mergeable.h"
 
 #define PULL_TIMEOUTS 30 /* so long a query waits for the replicas to fetch each other's pages */
 
@@ -195,6 +196,59 @@ bool coord_query_try(struct coord *c, const struct object *object, struct slice 
         return false;
     c->object_of = 0; /* the read may still repair others, and must load its object again */
     return large_command_try(c->large, &place.pos, object, request, wall_ms, reply);
+}
+
+/* At the coordinator of a forwarded read. */
+
+static struct kept_try *try_of(struct coord *c, const struct asker *asker)
+{
+    return &c->tries[(asker->id + 61 * (asker->member * 67ull + asker->worker)) % COORD_TRIES];
+}
+
+void coord_query_keep(struct coord *c, const struct asker *asker, struct slice commands)
+{
+    struct kept_try *kept = try_of(c, asker);
+
+    if (!c->has_tries)
+        memset(c->tries, 0, sizeof c->tries);
+    c->has_tries = true;
+    kept->id = asker->id;
+    kept->member = asker->member;
+    kept->worker = asker->worker;
+    kept->len = commands.len <= COORD_TRY_BYTES ? (uint16_t)commands.len : 0;
+    slice_copy(kept->commands, slice_of(commands.data, kept->len));
+}
+
+/* The try may invalidate the object's bytes, so *object moves to `copy`. */
+static bool try_kept(struct coord *c, struct slice commands, struct slice *object, struct buf *copy,
+                     struct resp_out *reply)
+{
+    if (object->len == 0 || object_open(&c->tried, *object) != 0 ||
+        !object_mergeable_is_paged(&c->tried) || buf_append(copy, object->data, object->len) != 0)
+        return false;
+    *object = buf_slice(copy);
+    return object_open(&c->tried, *object) == 0 &&
+           coord_query_try(c, &c->tried, commands, c->wall_ms, reply) &&
+           resp_len(reply) <= LIMIT_VALUE;
+}
+
+void coord_query_tell_read(struct coord *c, const struct asker *asker, struct msg *done)
+{
+    struct kept_try *kept = try_of(c, asker);
+    struct resp_out reply = {0};
+    struct buf copy = {0};
+
+    if (!c->has_tries || kept->len == 0 || kept->id != asker->id || kept->member != asker->member ||
+        kept->worker != asker->worker) {
+        coord_tell(c, asker, done);
+        return;
+    }
+    if (try_kept(c, slice_of(kept->commands, kept->len), &done->u.GET_DONE.object, &copy, &reply))
+        done->u.GET_DONE.reply = buf_slice(&reply.buf);
+    kept->len = 0;
+    coord_tell(c, asker, done);
+    resp_free(&reply);
+    buf_free(&copy);
 }
 
 int coord_query(struct coord *c, uint64_t token, const struct object *object, struct slice request,

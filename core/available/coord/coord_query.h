@@ -24,6 +24,10 @@ struct asker;
 struct place;
 struct request;
 
+/* Keep the commands of another worker's GET. The second call tries them on the object of its GET_DONE, and sends that. */
+void coord_query_keep(struct coord *c, const struct asker *asker, struct slice commands);
+void coord_query_tell_read(struct coord *c, const struct asker *asker, struct msg *done);
+
 void coord_query_serve(struct coord *c, const struct asker *asker, const struct msg_QUERY *m);
 void coord_query_answer(struct coord *c, const struct asker *asker, const struct msg_QUERY_DONE *m);
 void coord_query_take(struct coord *c, const struct msg_QUERY_DONE *m);

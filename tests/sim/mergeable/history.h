@@ -23,6 +23,8 @@ bool history_has_patch(struct sim *s, unsigned node, const struct write *w);
 
 #define QUERY_TOKEN (1ull << 32) /* is added to the token of the read */
 void query_use_tries(void);
+void query_add_try(const struct sim *s, const struct request *r, struct msg_GET *get);
+void query_check_try(struct sim *s, unsigned node, struct slice object, struct slice reply);
 void query_try(struct sim *s, const struct request *r);
 void query_replied(struct sim *s, uint64_t token, const struct coord_reply *reply);
 

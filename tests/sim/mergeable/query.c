@@ -99,6 +99,34 @@ void query_use_tries(void)
     tries = true;
 }
 
+void query_check_try(struct sim *s, unsigned node, struct slice object, struct slice reply)
+{
+    static struct object o;
+    const struct model_adds *adds;
+    struct model m;
+
+    ASSERT(object_open(&o, object) == 0);
+    struct position pos = position_of(o.key);
+    unsigned k = disk_row_at(s, &pos);
+
+    history_of_object(s, k, object, node_wall_ms(s, node), &m, &adds);
+    if (!matches(&m, adds, reply))
+        sim_fail(s, "%s: the try of node %u differs from the history of its object", s->key[k].name,
+                 node);
+}
+
+/* The commands are valid until the next call. */
+void query_add_try(const struct sim *s, const struct request *r, struct msg_GET *get)
+{
+    static struct buf request;
+
+    if (!tries || !s->mergeable)
+        return;
+    buf_clear(&request);
+    encode(s, r, "try:", &request);
+    get->commands = buf_slice(&request);
+}
+
 /* As in a worker, it runs within the reply, so the coordinator must not use what it has loaded afterwards. */
 void query_try(struct sim *s, const struct request *r)
 {
@@ -107,20 +135,14 @@ void query_try(struct sim *s, const struct request *r)
     uint64_t now_ms = node_wall_ms(s, r->node);
     struct buf request = {0};
     struct resp_out reply = {0};
-    const struct model_adds *adds;
-    struct model m;
 
     if (!tries)
         return;
     ASSERT(object_open(&o, object) == 0);
     encode(s, r, "try:", &request);
     if (object_mergeable_is_paged(&o) && coord_query_try(s->node[r->node].worker[r->worker].coord,
-                                                         &o, buf_slice(&request), now_ms, &reply)) {
-        history_of_object(s, r->key, object, now_ms, &m, &adds);
-        if (!matches(&m, adds, buf_slice(&reply.buf)))
-            sim_fail(s, "%s: the try of request %u differs from the history of its object",
-                     s->key[r->key].name, r->token);
-    }
+                                                         &o, buf_slice(&request), now_ms, &reply))
+        query_check_try(s, r->node, object, buf_slice(&reply.buf));
     resp_free(&reply);
     buf_free(&request);
 }

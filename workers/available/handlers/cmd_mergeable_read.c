@@ -1,7 +1,8 @@
 /* Reads of hashes, sets and sorted sets in the available database. A read fetches the objects of its keys with a quorum. Then:
  *
  *   no key is paged         it runs here
- *   its only key is paged   it runs here if it is short and the pages are at hand, or else at a replica (core/available/coord/coord_query.h)
+ *   its only key is paged   it runs at the read's coordinator if it is short and the pages are at hand, or else as a query
+ *                           (core/available/coord/coord_query.h)
  *   otherwise               it copies members from the replicas, and runs here (combine.h)
  *
  * p->index is a struct read and then the request. p->parts has the objects that were found. */
@@ -298,6 +299,11 @@ static void take_object(struct pending *p, uint32_t part, const struct coord_rep
     (void)part, (void)out;
     if (p->failed || call_part_failed(p, answer))
         return;
+    if (answer->context.len > 0) {
+        p->finish = finish_paged;
+        take_reply(p, 0, answer, &p->parts);
+        return;
+    }
     if (answer->object.len > 0)
         note_status(p, keep_object(p, answer->object));
     if (p->failed || ++read_of(p)->answers < p->count || !read_of(p)->paged)
@@ -332,9 +338,12 @@ enum call_result cmd_mergeable_read_with(struct call *call, pending_finish_fn *f
 
     if (first)
         begin_read(call, p);
+    struct slice commands = p->count == 1 && !p->failed ? request_of(p) : slice_of(NULL, 0);
+
     for (uint32_t i = 0; !p->failed && (i = command_next_key(c, call->argc, call->argv, i)) != 0;)
         if (k++ == p->issued &&
-            call_part_get(call, p, &(struct msg_GET){.key = call->argv[i]}) == CALL_AGAIN)
+            call_part_get(call, p, &(struct msg_GET){.key = call->argv[i], .commands = commands}) ==
+                CALL_AGAIN)
             return CALL_AGAIN;
     p->issued = p->count; /* after a failure the remaining keys are not read */
     return call_many_issued(call, p);
