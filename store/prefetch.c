@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "store/lmdb/lmdb_descent.h"
+#include "store/runs/row_cache.h"
 
 #include <endian.h>
 
@@ -70,7 +71,7 @@ void store_prefetch_at(const struct store *s, const struct position *positions, 
     residency_end_peek(mode);
     lmdb_descent_run(descents, in_files);
     if (in_runs > 0)
-        runs_prefetch(views, keys, in_runs);
+        row_cache_prefetch(views, keys, in_runs);
 }
 
 void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count)

@@ -99,6 +99,7 @@ struct worker {
         uint64_t peak_bytes;                /* allocated, since the heap was last trimmed */
         uint64_t written_bytes, written_us; /* when the engines were last seen to be busy */
         uint64_t trimmed_written_bytes, trimmed_busy_ms;
+        uint64_t regrowth_us; /* from when the cache of rows may grow */
     } buffers;
     uint64_t clock_seen;
     struct {

@@ -4,6 +4,7 @@
 #include "base/number.h"
 #include "core/linearizable/group/group_set.h"
 #include "store/group/group_store.h"
+#include "store/runs/row_cache.h"
 #include "workers/linearizable/group/group_host.h"
 
 #include <malloc.h>
@@ -17,6 +18,8 @@ enum {
     LONG_TRIM_BYTES = 128 << 20,
     IDLE_BYTES = 1 << 20, /* an idle worker writes less in IDLE_US */
     IDLE_US = 2000000,
+    CACHE_SHARE = 4,              /* of the write buffers' limits, at most */
+    CACHE_REGROWTH_US = 10000000, /* a resize empties it */
 };
 
 void worker_buffers_open(struct worker *w)
@@ -73,6 +76,20 @@ static void trim_heap(struct worker *w, uint64_t allocated, uint64_t limit, uint
     malloc_trim(0);
 }
 
+/* The cache of rows borrows memory that the write buffers have reserved, and do not use. */
+static void resize_cache(struct worker *w, uint64_t allocated, uint64_t limit)
+{
+    uint64_t room = min_u64(limit / CACHE_SHARE, (limit - min_u64(limit, allocated)) / 2);
+    size_t bytes = ROW_CACHE_LEAST;
+
+    while (2 * bytes <= room)
+        bytes *= 2;
+    if (bytes <= row_cache_bytes())
+        w->buffers.regrowth_us = w->engine.now_us + CACHE_REGROWTH_US;
+    if (bytes < row_cache_bytes() || w->engine.now_us >= w->buffers.regrowth_us)
+        row_cache_resize(bytes);
+}
+
 void worker_buffers_turn(struct worker *w)
 {
     struct buffer_share *shares = w->buffers.shares;
@@ -98,7 +115,9 @@ void worker_buffers_turn(struct worker *w)
     store_set_buffer_limit(w->store, shares[BUFFER_VNODES].limit_bytes);
     group_store_set_memory(group_host_store(w), shares[BUFFER_GROUPS].limit_bytes);
     buf_pool_trim(min_u64(POOL_BYTES, shares[BUFFER_GROUPS].limit_bytes));
-    trim_heap(w, vnodes.allocated_bytes + groups.memory_bytes,
-              shares[BUFFER_VNODES].limit_bytes + shares[BUFFER_GROUPS].limit_bytes,
-              vnodes.journal_written_bytes + groups.written_bytes);
+    uint64_t allocated = vnodes.allocated_bytes + groups.memory_bytes;
+    uint64_t limit = shares[BUFFER_VNODES].limit_bytes + shares[BUFFER_GROUPS].limit_bytes;
+
+    resize_cache(w, allocated, limit);
+    trim_heap(w, allocated, limit, vnodes.journal_written_bytes + groups.written_bytes);
 }

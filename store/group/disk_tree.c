@@ -13,6 +13,7 @@
 #include "store/group/disk_btree.h"
 #include "store/lmdb/lmdb_copy.h"
 #include "store/lmdb/lmdb_tree.h"
+#include "store/runs/row_cache.h"
 #include "store/runs/runs_salvage.h"
 
 #include <errno.h>
@@ -34,12 +35,14 @@ static int get_row(const struct disk_tree *t, struct runs_view *runs, struct sli
                                            : disk_btree_get(t, key, value);
 }
 
+static int get_from_btree(const void *tree, struct slice key, struct slice *value)
+{
+    return disk_btree_get(tree, key, value);
+}
+
 int disk_tree_get(const struct disk_tree *t, struct slice key, struct slice *value)
 {
-    struct runs_view *runs;
-    int err = t->env != NULL ? runs_reader(t->env, &runs) : -ERR_NOTFOUND;
-
-    return err != 0 ? err : get_row(t, runs, key, value);
+    return t->env != NULL ? row_cache_get(t->env, key, get_from_btree, t, value) : -ERR_NOTFOUND;
 }
 
 /* The reader's view of the runs would give this thread a cache of its own (page_cache.h). */
@@ -78,7 +81,7 @@ void disk_tree_prefetch(const struct disk_tree *t, const struct slice *keys, uin
             in_btree[btree_count++] = keys[i];
     }
     if (runs_count > 0)
-        runs_prefetch(views, in_runs, runs_count);
+        row_cache_prefetch(views, in_runs, runs_count);
     if (btree_count > 0 && cursor != NULL)
         lmdb_cursor_foresee(cursor, in_btree, btree_count);
 }

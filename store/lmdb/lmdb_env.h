@@ -166,6 +166,9 @@ struct lmdb_run_trees {
 /* Until the next reset. *out is NULL if the file has never had LMDB_RANGES. */
 int lmdb_reader_run_trees(struct lmdb_env *e, struct lmdb_run_trees **out);
 
+/* After that call: as `version` above, also in a file without runs. */
+uint64_t lmdb_reader_version(const struct lmdb_env *e);
+
 /* For one seek or get. */
 static inline struct lmdb_cursor *lmdb_run_cursor(struct lmdb_run_trees *t, enum lmdb_db db)
 {

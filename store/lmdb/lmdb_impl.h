@@ -46,6 +46,7 @@ struct lmdb_env {
     struct lmdb_cursor data; /* the reader's cursor on LMDB_DATA */
     uint64_t
         runs_txn; /* the snapshot in which `runs` was last looked up; 0 after the map has moved */
+    uint64_t version;           /* of that snapshot, also without runs */
     struct lmdb_run_trees runs; /* its version is 0 if there are none */
     uint64_t write_version;
     struct lmdb_cursor hints;  /* the reader's cursor on LMDB_HINTS */

@@ -172,6 +172,7 @@ static int find_root(struct lmdb_env *e, enum lmdb_db db, bool *found)
 
 static int find_run_roots(struct lmdb_env *e)
 {
+    e->version = ++last_serial;
     for (enum lmdb_db db = LMDB_RANGES; db < LMDB_DBS; db++) {
         int err = open_tree(e, e->reader.txn, db, &e->runs.cursor);
 
@@ -181,7 +182,7 @@ static int find_run_roots(struct lmdb_env *e)
             return err;
         e->runs.roots[db - LMDB_RANGES] = err == 0 ? e->runs.cursor.root : LMDB_NO_ROOT;
     }
-    e->runs.version = ++last_serial;
+    e->runs.version = e->version;
     e->runs.file = e->runs.file != 0 ? e->runs.file : e->runs.version;
     e->runs.partition = e->partition;
     return 0;
@@ -200,6 +201,12 @@ int lmdb_reader_run_trees(struct lmdb_env *e, struct lmdb_run_trees **out)
     }
     *out = err == 0 && e->runs.version != 0 ? &e->runs : NULL;
     return err;
+}
+
+uint64_t lmdb_reader_version(const struct lmdb_env *e)
+{
+    ASSERT(e->has_run_roots);
+    return e->version;
 }
 
 void lmdb_reader_skip_values(struct lmdb_env *e, uint32_t above)

@@ -5,6 +5,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/number.h"
+#include "store/runs/row_cache.h"
 
 enum { YIELD_ROWS = 64 };
 
@@ -25,15 +26,14 @@ int mixed_table_get(struct mixed_table t, struct slice key, struct slice *value)
     return (t.writer ? lmdb_write_get : lmdb_reader_get)(t.env, t.db, key, value);
 }
 
+static int get_position(const void *env, struct slice key, struct slice *value)
+{
+    return lmdb_reader_get_position((struct lmdb_env *)env, key, value);
+}
+
 int mixed_table_get_position(struct lmdb_env *env, struct slice key, struct slice *value)
 {
-    struct runs_view *runs;
-    int err = runs_reader(env, &runs);
-
-    if (err != 0)
-        return err;
-    return runs_hold(runs, LMDB_DATA, key) ? runs_get(runs, LMDB_DATA, key, value)
-                                           : lmdb_reader_get_position(env, key, value);
+    return row_cache_get(env, key, get_position, env, value);
 }
 
 uint64_t mixed_table_count(struct mixed_table t)

@@ -150,6 +150,7 @@ def run(args):
 
 
 def main():
+    os.environ["CLOCKWISE_CHECK_CACHE"] = "1"
     args = arguments()
     why_not = lib_net.possible() if args.cut else None
     if why_not:

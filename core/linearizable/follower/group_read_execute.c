@@ -43,8 +43,7 @@ static int get_row(void *execution, struct slice key, struct slice *value)
 {
     struct group_execution *x = execution;
     const struct group_disk *disk = x->rows.disk;
-    uint32_t hash;
-    int rc = x->rows.row_count > 0 ? group_rows_get_in_memory(&x->rows, key, &hash, value)
+    int rc = x->rows.row_count > 0 ? group_rows_get_in_memory(&x->rows, key, value)
                                    : GROUP_ROWS_NOT_CACHED;
 
     if (rc != GROUP_ROWS_NOT_CACHED)

@@ -235,7 +235,6 @@ static struct group_row *add_row(struct group_rows *rows, struct slice key, uint
     *row = (struct group_row){.hash = hash};
     group_overlay_init_row(&row->key, levels, key);
     index_row(rows, row);
-    group_cache_drop(&rows->cache, hash);
     rows->bytes += row_size(levels, key.len);
     if (++rows->row_count > rows->most_rows)
         rows->most_rows = rows->row_count;
@@ -494,12 +493,11 @@ int group_rows_add_bulk(struct group_rows *rows, const struct data_effect *effec
     bulk->index = NOT_LOGGED;
     group_bulk_add(&rows->overlay.bulks, bulk);
     group_overlay_dissolve_runs(&rows->overlay);
-    group_cache_clear(&rows->cache);
     return 0;
 }
 
 /* For a row without a change of its own. */
-static int get_below(struct group_rows *rows, struct slice key, uint32_t hash, uint64_t *seen_index,
+static int get_below(struct group_rows *rows, struct slice key, uint64_t *seen_index,
                      struct slice *value)
 {
     struct group_bulks *bulks = &rows->overlay.bulks;
@@ -508,17 +506,15 @@ static int get_below(struct group_rows *rows, struct slice key, uint32_t hash, u
 
     if (row.batch == NULL ||
         (COORD_BUG(GROUP_SPLIT_BATCH_UNREAD) && !group_bulk_is_span(row.batch)))
-        return group_cache_get(&rows->cache, key, hash, value) ? 0 : GROUP_ROWS_NOT_CACHED;
+        return GROUP_ROWS_NOT_CACHED;
     if (row.batch->index > *seen_index)
         *seen_index = row.batch->index;
     return group_bulk_value(bulks, row, value);
 }
 
-int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t *hash,
-                             struct slice *value)
+int group_rows_get_in_memory(struct group_rows *rows, struct slice key, struct slice *value)
 {
-    *hash = hash_of(rows, key);
-    const struct group_row *row = rows->row_count > 0 ? find(rows, key, *hash) : NULL;
+    const struct group_row *row = rows->row_count > 0 ? find(rows, key, hash_of(rows, key)) : NULL;
 
     ASSERT(!rows->undoing);
     if (row != NULL) {
@@ -529,7 +525,7 @@ int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t
         *value = slice_of(row->change->value, row->change->len);
         return row->change->deleted ? -ERR_NOTFOUND : 0;
     }
-    return get_below(rows, key, *hash, &rows->seen_index, value);
+    return get_below(rows, key, &rows->seen_index, value);
 }
 
 int group_rows_get_original(struct group_rows *rows, struct slice key, struct slice *value)
@@ -547,8 +543,7 @@ int group_rows_get_original(struct group_rows *rows, struct slice key, struct sl
         if (++passed == PASSED_CHANGES)
             break;
     }
-    int rc =
-        row == NULL ? get_below(rows, key, hash, &(uint64_t){0}, value) : GROUP_ROWS_NOT_CACHED;
+    int rc = row == NULL ? get_below(rows, key, &(uint64_t){0}, value) : GROUP_ROWS_NOT_CACHED;
 
     return rc != GROUP_ROWS_NOT_CACHED ? rc : rows->disk->get(rows->disk->log.context, key, value);
 }
@@ -561,7 +556,6 @@ void group_rows_prefetch(const struct group_rows *rows, const struct slice *keys
     for (uint32_t i = 0; i < indexed; i++) {
         hashes[i] = hash_of(rows, keys[i]);
         __builtin_prefetch(bucket_of(rows, hashes[i]));
-        group_cache_prefetch(&rows->cache, hashes[i]);
     }
     rows->disk->prefetch(rows->disk->log.context, keys, count);
     for (uint32_t i = 0; i < indexed; i++) {
@@ -572,22 +566,18 @@ void group_rows_prefetch(const struct group_rows *rows, const struct slice *keys
     }
 }
 
-int group_rows_get_stored(struct group_rows *rows, struct slice key, uint32_t hash,
-                          struct slice *value)
+int group_rows_get_stored(struct group_rows *rows, struct slice key, struct slice *value)
 {
     int rc = rows->disk->get(rows->disk->log.context, key, value);
 
-    if (rc == 0)
-        group_cache_offer(&rows->cache, key, hash, *value);
     return rc == -ERR_CORRUPT && COORD_BUG(GROUP_DAMAGE_AS_ABSENT) ? -ERR_NOTFOUND : rc;
 }
 
 int group_rows_get(struct group_rows *rows, struct slice key, struct slice *value)
 {
-    uint32_t hash;
-    int rc = group_rows_get_in_memory(rows, key, &hash, value);
+    int rc = group_rows_get_in_memory(rows, key, value);
 
-    return rc == GROUP_ROWS_NOT_CACHED ? group_rows_get_stored(rows, key, hash, value) : rc;
+    return rc == GROUP_ROWS_NOT_CACHED ? group_rows_get_stored(rows, key, value) : rc;
 }
 
 /* The cursor. */
@@ -718,12 +708,6 @@ void group_rows_start_undo(struct group_rows *rows, const struct group_change *s
     undo(rows, savepoint, slice_limit(rows));
 }
 
-void group_rows_step_down(struct group_rows *rows)
-{
-    group_rows_start_undo(rows, NULL);
-    group_cache_free(&rows->cache);
-}
-
 int group_rows_log(struct group_rows *rows, const struct group_change **logged, uint64_t index,
                    bool sliced, struct buf *effects)
 {
@@ -803,7 +787,6 @@ void group_rows_free(struct group_rows *rows)
     ASSERT(rows->row_count == 0 && rows->unsorted_count == 0 && rows->overlay.levels == 0);
     if (rows->first_chunk != NULL)
         free_chunk(rows, rows->first_chunk);
-    group_cache_free(&rows->cache);
     while (rows->spare_count > 0)
         free(allocate_row(rows, SMALL_ROW_BYTES));
     free(rows->buckets);

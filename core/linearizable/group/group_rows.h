@@ -7,7 +7,6 @@
 #include "base/rand.h"
 #include "core/linearizable/data/data_row.h"
 #include "core/linearizable/group/group_disk.h"
-#include "core/linearizable/rows/group_cache.h"
 #include "core/linearizable/rows/group_overlay.h"
 
 struct group_row;
@@ -44,8 +43,6 @@ struct group_rows {
     size_t unsorted_count;
     uint64_t last_epoch; /* no unsorted row has a later one */
 
-    struct group_cache cache; /* of the disk's rows that have no change here */
-
     /* What group_rows_work() has left to do. */
     bool undoing;
     const struct group_change *undo_to;
@@ -75,12 +72,10 @@ uint64_t group_rows_cursor_index(const struct group_rows *rows);
 
 /* The two steps of group_rows_get(). The first reads only the leader's memory, and may return GROUP_ROWS_NOT_CACHED. */
 #define GROUP_ROWS_NOT_CACHED 1
-int group_rows_get_in_memory(struct group_rows *rows, struct slice key, uint32_t *hash,
-                             struct slice *value);
-int group_rows_get_stored(struct group_rows *rows, struct slice key, uint32_t hash,
-                          struct slice *value);
+int group_rows_get_in_memory(struct group_rows *rows, struct slice key, struct slice *value);
+int group_rows_get_stored(struct group_rows *rows, struct slice key, struct slice *value);
 
-/* For probes: the row as it was at group_rows_begin(), or earlier. It does not enter the cache. */
+/* For probes: the row as it was at group_rows_begin(), or earlier. */
 int group_rows_get_original(struct group_rows *rows, struct slice key, struct slice *value);
 
 /* As `prefetch` of struct group_disk, which the disk must have. */
@@ -107,9 +102,6 @@ void group_rows_undo(struct group_rows *rows, const struct group_change *savepoi
 
 /* The same, but only one slice now. The rows cannot be read or changed until the rest is done. */
 void group_rows_start_undo(struct group_rows *rows, const struct group_change *savepoint);
-
-/* The disk is about to get changes from another leader. Start to undo all, and forget its rows. */
-void group_rows_step_down(struct group_rows *rows);
 
 /* Give the changes after the savepoint *logged to the entry with this index, append them as effects, and
  * advance *logged. A change is left out if a later one replaces it. With `sliced` it stops after one

@@ -600,73 +600,6 @@ static void seeks_from_anywhere_jump_over_deleted_rows(void **state)
     group_rows_free(&rows);
 }
 
-static uint8_t element; /* the value of every row of this disk */
-static unsigned element_reads;
-
-static int get_element(void *context, struct slice key, struct slice *value)
-{
-    (void)context, (void)key;
-    element_reads++;
-    *value = slice_of(&element, 1);
-    return 0;
-}
-
-static uint8_t read_element(struct group_rows *rows, uint64_t generation)
-{
-    struct data_row_key key;
-    struct slice value;
-
-    assert_int_equal(group_rows_get(rows, data_row_elements(&key, 0, generation), &value), 0);
-    return value.data[0];
-}
-
-static void a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down(void **state)
-{
-    struct group_rows rows = {.disk = &(struct group_disk){.get = get_element}};
-    const struct group_change *logged = NULL;
-    struct buf effects = {0};
-    struct data_row_key key;
-
-    (void)state;
-    rand_seed(&rows.rand, 1);
-    element = 1;
-    for (uint64_t other = 2; other < 50000; other++)
-        assert_int_equal(read_element(&rows, 1) + read_element(&rows, other), 2);
-    assert_int_equal(element_reads, 50000);
-    element = 2;
-    assert_int_equal(group_rows_put(&rows, data_row_elements(&key, 0, 1), slice_of(&element, 1)),
-                     0);
-    assert_int_equal(group_rows_log(&rows, &logged, 1, false, &effects), 0);
-    group_rows_retire(&rows, 1);
-    for (int i = 0; i < 10; i++)
-        assert_int_equal(read_element(&rows, 1), 2);
-    group_rows_step_down(&rows);
-    element = 3;
-    assert_int_equal(read_element(&rows, 1), 3);
-    buf_free(&effects);
-    group_rows_free(&rows);
-}
-
-static void a_row_is_cached_when_it_is_read_again(void **state)
-{
-    static const uint8_t bytes[400] = {7};
-    struct group_cache cache = {0};
-    struct data_row_key row_key;
-    struct slice key = data_row_elements(&row_key, 0, 1), value;
-
-    (void)state;
-    group_cache_offer(&cache, key, 12345, slice_of(bytes, 100));
-    assert_false(group_cache_get(&cache, key, 12345, &value));
-    group_cache_offer(&cache, key, 12345, slice_of(bytes, 100));
-    assert_true(group_cache_get(&cache, key, 12345, &value));
-    assert_true(slice_equal(value, slice_of(bytes, 100)));
-    group_cache_drop(&cache, 12345);
-    for (int i = 0; i < 2; i++)
-        group_cache_offer(&cache, key, 12345, slice_of(bytes, sizeof bytes));
-    assert_false(group_cache_get(&cache, key, 12345, &value));
-    group_cache_free(&cache);
-}
-
 static void queued_rows_come_and_go_in_any_order(void **state)
 {
     enum { ROWS = 200 };
@@ -806,8 +739,6 @@ int main(void)
         cmocka_unit_test(a_transaction_pauses_among_deleted_rows_and_can_give_up),
         cmocka_unit_test(reads_between_commits_do_not_pass_the_deletes_in_flight_again),
         cmocka_unit_test(seeks_from_anywhere_jump_over_deleted_rows),
-        cmocka_unit_test(a_row_is_cached_when_it_is_read_again),
-        cmocka_unit_test(a_cached_row_outlasts_a_scan_but_not_a_change_or_a_step_down),
         cmocka_unit_test(queued_rows_come_and_go_in_any_order),
         cmocka_unit_test(the_keys_of_a_request_are_guessed_from_any_prefix_of_it),
         cmocka_unit_test(a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid),

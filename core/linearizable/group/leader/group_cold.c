@@ -128,12 +128,11 @@ static int end_read(struct group_batch *b, int rc, struct slice key)
 
 int group_cold_get(struct group_batch *b, struct slice key, struct slice *value)
 {
-    uint32_t hash;
-    int rc = group_rows_get_in_memory(b->rows, key, &hash, value);
+    int rc = group_rows_get_in_memory(b->rows, key, value);
 
     if (rc != GROUP_ROWS_NOT_CACHED)
         return speculation_is_over(b) ? -ERR_AGAIN : rc;
-    return begin_read(b, false) ? end_read(b, group_rows_get_stored(b->rows, key, hash, value), key)
+    return begin_read(b, false) ? end_read(b, group_rows_get_stored(b->rows, key, value), key)
                                 : -ERR_AGAIN;
 }
 
@@ -195,9 +194,8 @@ bool group_cold_peek(struct group_batch *b, struct slice key, struct slice *valu
     ASSERT(b->cold.misses == 0);
     b->cold = (struct group_cold){0};
     const struct group_disk *disk = b->replica->disk;
-    int rc = group_rows_get_in_memory(b->rows, key, &(uint32_t){0}, value);
+    int rc = group_rows_get_in_memory(b->rows, key, value);
 
-    /* The cache would take the request's own read for a repeated one. */
     if (rc == GROUP_ROWS_NOT_CACHED && begin_read(b, false))
         rc = end_read(b, disk->get(disk->log.context, key, value), key);
     b->cold = (struct group_cold){0};

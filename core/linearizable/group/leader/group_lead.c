@@ -187,7 +187,7 @@ void group_lead_end(struct group_replica *r, bool notify)
     if (notify && l->serving)
         r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_STEPS_DOWN);
     if (!GROUP_BUG(SPECULATION_KEPT) || !notify)
-        group_rows_step_down(&r->rows);
+        group_rows_start_undo(&r->rows, NULL);
     buf_free(&l->changes);
     buf_free(&l->accesses);
     buf_free(&l->effects);

@@ -1,0 +1,194 @@
+/* See row_cache.h. */
+#include "store/runs/row_cache.h"
+
+#include "base/check.h"
+#include "base/err.h"
+#include "base/hash.h"
+#include "base/prefetch.h"
+#include "store/runs/runs_view.h"
+
+#include <stdlib.h>
+#include <sys/mman.h>
+
+enum {
+    WAYS = 8,         /* slots of a bucket, which is one line of the CPU's cache */
+    SLOT_BYTES = 128, /* of the ring for each slot */
+    UNIT = 8,         /* entries begin at multiples of this */
+    PLACE_BITS = 44,
+    ENTRY_SHARE = 16, /* of the ring, at most */
+    PREFETCH_BYTES = 4 * PREFETCH_LINE,
+    HUGE_PAGE = 2 << 20,
+    SMALL_PAGES_BYTES = 256 << 10,
+};
+
+#define PLACE_MASK ((UINT64_C(1) << PLACE_BITS) - 1)
+
+/* The key and the value follow. */
+struct entry {
+    uint64_t version;
+    uint32_t key_len, value_len;
+};
+
+/* A *place* counts the units that the ring has taken before an entry. A slot has the upper bits of a hash, and below them a place. */
+static thread_local struct {
+    void *memory;
+    uint8_t *ring;
+    uint64_t (*buckets)[WAYS];
+    uint64_t units, bucket_mask;
+    uint64_t front; /* the next place */
+    bool checks;
+} cache;
+
+/* calloc() touches no page. The index and the start of the ring have small pages, so a cache that is hardly used takes little. */
+void row_cache_resize(size_t bytes)
+{
+    const size_t index_bytes = bytes / SLOT_BYTES * sizeof(uint64_t);
+
+    ASSERT(bytes == 0 || (bytes >= ROW_CACHE_LEAST && (bytes & (bytes - 1)) == 0));
+    free(cache.memory);
+    cache.memory = bytes > 0 ? calloc(1, index_bytes + bytes + HUGE_PAGE) : NULL;
+    cache.units = cache.memory != NULL ? bytes / UNIT : 0;
+    if (cache.memory == NULL)
+        return;
+    uint8_t *huge = (uint8_t *)cache.memory + index_bytes + SMALL_PAGES_BYTES;
+
+    huge += -(uintptr_t)huge % HUGE_PAGE;
+    madvise(huge, bytes - SMALL_PAGES_BYTES, MADV_HUGEPAGE);
+    cache.ring = huge - SMALL_PAGES_BYTES;
+    cache.buckets = (void *)(cache.ring - index_bytes);
+    cache.bucket_mask = index_bytes / sizeof *cache.buckets - 1;
+    cache.front = cache.units + 1; /* so that the place 0 counts as overwritten */
+    cache.checks = getenv("CLOCKWISE_CHECK_CACHE") != NULL;
+}
+
+size_t row_cache_bytes(void)
+{
+    return cache.units * UNIT;
+}
+
+static uint64_t hash_of(uint64_t version, struct slice key)
+{
+    return hash64_seed(key.data, key.len, version);
+}
+
+static uint64_t *find_slot(uint64_t hash)
+{
+    uint64_t *bucket = cache.buckets[hash & cache.bucket_mask];
+
+    for (unsigned way = 0; way < WAYS; way++)
+        if ((bucket[way] ^ hash) >> PLACE_BITS == 0)
+            return &bucket[way];
+    return NULL;
+}
+
+static uint64_t age_of(uint64_t slot)
+{
+    return cache.front - (slot & PLACE_MASK);
+}
+
+static struct entry *entry_at(uint64_t place)
+{
+    return (struct entry *)(void *)(cache.ring + (place & (cache.units - 1)) * UNIT);
+}
+
+static struct entry *entry_of(const uint64_t *slot)
+{
+    return slot != NULL && age_of(*slot) <= cache.units ? entry_at(*slot) : NULL;
+}
+
+static uint64_t *oldest_slot(uint64_t hash)
+{
+    uint64_t *bucket = cache.buckets[hash & cache.bucket_mask], *oldest = bucket;
+
+    for (unsigned way = 1; way < WAYS; way++)
+        oldest = (bucket[way] & PLACE_MASK) < (*oldest & PLACE_MASK) ? &bucket[way] : oldest;
+    return oldest;
+}
+
+/* The value may be that of an older entry. Returns its copy. */
+static struct slice add_entry(uint64_t *slot, uint64_t hash, uint64_t version, struct slice key,
+                              struct slice value)
+{
+    const uint64_t units = (sizeof(struct entry) + key.len + value.len + UNIT - 1) / UNIT;
+    const uint64_t rest = cache.units - (cache.front & (cache.units - 1));
+    const uint64_t place = cache.front + (units > rest ? rest : 0);
+
+    if (units > cache.units / ENTRY_SHARE || place + units > PLACE_MASK)
+        return value;
+    struct entry *entry = entry_at(place);
+    uint8_t *bytes = (uint8_t *)(entry + 1);
+
+    memmove(bytes + key.len, value.data, value.len);
+    memmove(bytes, key.data, key.len);
+    *entry = (struct entry){version, (uint32_t)key.len, (uint32_t)value.len};
+    *slot = (hash & ~PLACE_MASK) | place;
+    cache.front = place + units;
+    prefetch_bytes((uint8_t *)entry_at(cache.front) + PREFETCH_BYTES, PREFETCH_BYTES);
+    return slice_of(bytes + key.len, value.len);
+}
+
+static bool recall(uint64_t *slot, uint64_t version, struct slice key, struct slice *value)
+{
+    const struct entry *entry = entry_of(slot);
+
+    if (entry == NULL || entry->version != version ||
+        !slice_equal(key, slice_of(entry + 1, entry->key_len)))
+        return false;
+    *value = slice_of((const uint8_t *)(entry + 1) + key.len, entry->value_len);
+    if (age_of(*slot) > cache.units / 2)
+        *value = add_entry(slot, *slot, version, key, *value);
+    return true;
+}
+
+int row_cache_get(struct lmdb_env *e, struct slice key, row_cache_btree_fn *btree, const void *arg,
+                  struct slice *value)
+{
+    struct runs_view *runs;
+    struct slice cached;
+    int err = runs_reader(e, &runs);
+
+    if (err != 0)
+        return err;
+    const uint64_t version = lmdb_reader_version(e), hash = hash_of(version, key);
+    uint64_t *slot = cache.units > 0 ? find_slot(hash) : NULL;
+    const bool is_hit = recall(slot, version, key, &cached);
+
+    if (is_hit && !cache.checks) {
+        *value = cached;
+        return 0;
+    }
+    err = runs_hold(runs, LMDB_DATA, key) ? runs_get(runs, LMDB_DATA, key, value)
+                                          : btree(arg, key, value);
+    const bool is_whole = err == 0 && value->len > 0 && !runs_is_omitted(*value) &&
+                          !lmdb_reader_skips_value(e, value->len);
+
+    if (is_hit)
+        ASSERT(err != -ERR_NOTFOUND && (!is_whole || slice_equal(*value, cached)));
+    else if (is_whole && cache.units > 0)
+        add_entry(slot != NULL ? slot : oldest_slot(hash), hash, version, key, *value);
+    return err;
+}
+
+void row_cache_prefetch(struct runs_view **views, struct slice *keys, uint32_t count)
+{
+    uint64_t hashes[LIMIT_PREFETCH];
+    uint32_t missing = 0;
+
+    ASSERT(count <= LIMIT_PREFETCH);
+    for (uint32_t i = 0; i < count && cache.units > 0; i++) {
+        hashes[i] = hash_of(lmdb_reader_version(views[i]->env), keys[i]);
+        __builtin_prefetch(cache.buckets[hashes[i] & cache.bucket_mask]);
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        const struct entry *entry = cache.units > 0 ? entry_of(find_slot(hashes[i])) : NULL;
+
+        if (entry != NULL) {
+            prefetch_bytes(entry, PREFETCH_BYTES);
+            continue;
+        }
+        views[missing] = views[i];
+        keys[missing++] = keys[i];
+    }
+    if (missing > 0)
+        runs_prefetch(views, keys, missing);
+}

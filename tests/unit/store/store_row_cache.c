@@ -1,0 +1,95 @@
+/* The cache of rows returns what the file has, through flushes, wraps of its ring and resizes. SEED=N chooses other reads. */
+#include "store/runs/row_cache.h"
+#include "tests/unit/kit/runs_kit.h"
+
+enum { KEYS = 6000, HOT_KEYS = 50 };
+
+static unsigned btree_reads;
+
+/* A B-tree whose rows have their keys as values. */
+static int get_from_btree(const void *arg, struct slice key, struct slice *value)
+{
+    static uint8_t bytes[1000];
+
+    (void)arg;
+    btree_reads++;
+    slice_copy(bytes, key);
+    *value = slice_of(bytes, sizeof bytes);
+    return 0;
+}
+
+static void read_btree(uint32_t number)
+{
+    const struct slice key = slice_of(&number, sizeof number);
+    struct slice value;
+
+    assert_int_equal(row_cache_get(kit.env, key, get_from_btree, NULL, &value), 0);
+    assert_true(value.len == 1000 && slice_has_prefix(value, key));
+}
+
+static void a_hot_row_is_read_once_and_outlasts_scans(void **state)
+{
+    (void)state;
+    row_cache_resize(ROW_CACHE_LEAST);
+    btree_reads = 0;
+    for (uint32_t other = 1; other <= 50000; other++) {
+        read_btree(0);
+        read_btree(other); /* these rows fill the ring many times */
+    }
+    assert_in_range(btree_reads, 1 + 50000,
+                    50 + 50000); /* a full set of the index may drop the hot row */
+    row_cache_resize(0);
+    btree_reads = 0;
+    for (int i = 0; i < 3; i++)
+        read_btree(0);
+    assert_int_equal(btree_reads, 3);
+}
+
+static void check_row(const struct table *t, uint32_t k)
+{
+    struct runs_view *view;
+    struct slice key = t->keys[k], value;
+
+    assert_int_equal(runs_reader(kit.env, &view), 0);
+    if (draw(2) == 0)
+        row_cache_prefetch(&view, &key, 1);
+    int err = row_cache_get(kit.env, t->keys[k], get_from_btree, NULL, &value);
+
+    assert_int_equal(err, t->versions[k] != 0 ? 0 : -ERR_NOTFOUND);
+    assert_true(err != 0 || slice_equal(value, value_of(t, t->versions[k])));
+}
+
+static void no_read_returns_an_older_or_an_omitted_value(void **state)
+{
+    (void)state;
+    use_compression();
+    struct table *t = add_table(LMDB_DATA, KEYS_HASHED, KEYS, 600);
+
+    flush(t, (struct changes){.to = t->count, .stride = 1});
+    for (int round = 0; round < 30; round++) {
+        if (round % 10 == 0)
+            row_cache_resize(ROW_CACHE_LEAST << draw(2));
+        for (int i = 0; i < 10000; i++) {
+            uint32_t k = draw(draw(2) == 0 ? HOT_KEYS : t->count);
+
+            if (draw(4) == 0) {
+                runs_omit_values(summary_len_of);
+                row_cache_get(kit.env, t->keys[k], get_from_btree, NULL, &(struct slice){0});
+                runs_omit_values(NULL);
+            }
+            check_row(t, k);
+        }
+        flush(t, (struct changes){.to = t->count, .stride = 1 + draw(20), .delete_percent = 20});
+    }
+    row_cache_resize(0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(a_hot_row_is_read_once_and_outlasts_scans),
+        TEST(no_read_returns_an_older_or_an_omitted_value),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
