@@ -13,6 +13,12 @@ enum {
     CONVERTED_STEPS = 2,        /* the conversion must outrun the B-tree's growth */
 };
 
+/* Most of the change stream is deleted unread. */
+static bool stays_plain(struct slice key)
+{
+    return key.data[0] == DATA_SPACE_CHANGES || collection_layout_stays_plain(key);
+}
+
 struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limits)
 {
     return (struct runs_options){.txn_bytes = min_u64(limits->step_bytes, RUNS_TXN_BYTES),
@@ -20,7 +26,7 @@ struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limi
                                  .space = limits->space,
                                  .encoding = limits->encoding,
                                  .summary_len = data_row_summary_len,
-                                 .stays_plain = collection_layout_stays_plain};
+                                 .stays_plain = stays_plain};
 }
 
 int disk_flush_commit(const struct disk_tree *t, const struct disk_flush *f, int err, bool last)
