@@ -72,7 +72,7 @@ void mergeable_adopt(struct mergeable *s, struct mergeable *from)
 
 int mergeable_compare_members(const struct mergeable_cell *a, const struct mergeable_cell *b)
 {
-    return a->type != b->type ? a->type - b->type : slice_compare(a->name, b->name);
+    return a->type != b->type ? a->type - b->type : slice_compare_short(a->name, b->name);
 }
 
 int mergeable_compare_cells(const struct mergeable_cell *a, const struct mergeable_cell *b)

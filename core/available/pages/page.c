@@ -130,10 +130,10 @@ uint32_t page_search(const struct page *page, struct slice key)
 
 /* The cache is set-associative. Each write replaces several branches, and those must take free slots instead of evicting others. */
 
-/* Leaves have few of the sets, so a scan leaves the branches alone. */
+/* Leaves have sets of their own, so a scan leaves the branches alone. */
 static uint32_t first_slot_of(const struct page_id *id)
 {
-    enum { SETS = PAGE_CACHE_SLOTS / CACHE_WAYS, LEAF_SETS = SETS / 16 };
+    enum { SETS = PAGE_CACHE_SLOTS / CACHE_WAYS, LEAF_SETS = SETS / 4 };
     uint32_t hash = load_le32(id->b + PAGE_ID_BYTES - sizeof hash);
 
     return CACHE_WAYS *

@@ -20,12 +20,12 @@ int item_compare(const struct item *a, const struct item *b)
 {
     if (a->score != b->score)
         return a->score < b->score ? -1 : 1;
-    return slice_compare(a->member, b->member);
+    return slice_compare_short(a->member, b->member);
 }
 
 int item_compare_members(const struct item *a, const struct item *b)
 {
-    return slice_compare(a->member, b->member);
+    return slice_compare_short(a->member, b->member);
 }
 
 /* Room for one more item with `len` bytes. */
@@ -84,6 +84,14 @@ void item_batch_free(struct item_batch *batch)
     *batch = (struct item_batch){0};
 }
 
+/* Most sorts are by score. Those need no call, and no branch that the CPU would mispredict. */
+static inline bool is_before(const struct item *a, const struct item *b,
+                             int (*compare)(const struct item *a, const struct item *b))
+{
+    return compare == item_compare && a->score != b->score ? a->score < b->score
+                                                           : compare(a, b) < 0;
+}
+
 /* qsort() need not be stable. `spare` has room for half of the items. */
 static void merge_sort(struct data_txn *txn, struct item *items, size_t len, struct item *spare,
                        int (*compare)(const struct item *a, const struct item *b))
@@ -96,9 +104,11 @@ static void merge_sort(struct data_txn *txn, struct item *items, size_t len, str
     merge_sort(txn, items + half, len - half, spare, compare);
     memcpy(spare, items, half * sizeof *items);
     for (size_t left = 0, right = half, to = 0; left < half; to++) {
-        bool take_right = right < len && compare(&items[right], &spare[left]) < 0;
+        bool take_right = right < len && is_before(&items[right], &spare[left], compare);
 
-        items[to] = take_right ? items[right++] : spare[left++];
+        items[to] = *(take_right ? &items[right] : &spare[left]);
+        right += take_right;
+        left += !take_right;
         if (to % PAUSE_ITEMS == PAUSE_ITEMS - 1)
             data_txn_pause_after(txn, PAUSE_ITEMS * sizeof *items);
     }

@@ -23,7 +23,7 @@ static inline bool item_pause(struct data_txn *txn)
     return txn->work < txn->keyspace->pause_work ? txn->error == 0 : data_txn_pause(txn);
 }
 
-/* The order of a sorted set: by score, then by member. */
+/* The order of a sorted set: by score, then by member. Only the sign of a result counts. */
 int item_compare(const struct item *a, const struct item *b);
 int item_compare_members(const struct item *a, const struct item *b);
 
