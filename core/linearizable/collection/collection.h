@@ -94,6 +94,7 @@ struct item collection_at(struct collection *c, uint64_t rank);
 static inline void collection_expect(struct collection *c, uint64_t rank, uint64_t count,
                                      bool reverse)
 {
+    data_txn_expect(c->txn, count);
     c->tree.expected = (struct rank_range){.first = rank, .end = rank + count, .reverse = reverse};
 }
 

@@ -137,6 +137,7 @@ static void reply_sample(const struct sample *sample, enum item_form form, struc
         .end = sample->count, .dry_run = probe_sampled_item, .context = sample};
     struct collection *c = sample->c;
 
+    data_txn_expect(c->txn, sample->count);
     data_loop_begin(c->txn, &loop);
     for (; sample->ranks != NULL && loop.at < sample->count && collection_ok(c); loop.at++) {
         uint64_t rank = sampled_rank(sample, loop.at);

@@ -132,12 +132,17 @@ void data_cmd_ltrim(struct data_call *call)
 
 /* Access by value. */
 
+enum { NEAR_END = 32 }; /* a queue's searches end within so many elements */
+
 /* Examine the elements from *position, counted from one end, up to `limit`. Stop at one that is equal. */
 static bool find_next(struct collection *list, struct slice element, bool from_end, uint64_t limit,
                       uint64_t *position, uint64_t *rank)
 {
     for (; *position < collection_size(list) && *position < limit && collection_ok(list);
          ++*position) {
+        if (*position == NEAR_END)
+            data_txn_expect(list->txn,
+                            limit < collection_size(list) ? limit : collection_size(list));
         *rank = from_end ? collection_size(list) - 1 - *position : *position;
         if (slice_equal(collection_at(list, *rank).member, element))
             return true;

@@ -220,6 +220,7 @@ static void copy_unsorted(struct collection *c, const struct sort *sort, struct 
     uint64_t size = collection_size(c);
     struct span span = limit_span(sort, size);
 
+    data_txn_expect(c->txn, span.count);
     for (uint64_t i = span.rank; i < span.rank + span.count && collection_ok(c); i++)
         item_batch_add(c->txn, sorted, collection_at(c, sort->descending ? size - 1 - i : i));
 }

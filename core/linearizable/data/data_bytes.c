@@ -13,16 +13,10 @@
 #include "core/linearizable/data/data_pin.h"
 #include "core/linearizable/data/data_probe.h"
 
-/* The host gives up its first try of a request after this much work, and runs the request again with pauses. */
-#define TRIAL_WORK ((size_t)1 << 20)
-
-/* End that try before it has copied a long string in vain. False if the transaction has failed. */
+/* False if the transaction has failed. */
 static bool expect_work(struct data_txn *txn, size_t len)
 {
-    const struct data_leader *leader = txn->keyspace->leader;
-
-    if (len >= TRIAL_WORK && leader != NULL && !leader->follows)
-        data_txn_pause_after(txn, TRIAL_WORK);
+    data_txn_expect(txn, len / DATA_ELEMENT_BYTES);
     return txn->error == 0;
 }
 
@@ -171,7 +165,7 @@ struct slice data_bytes_view(struct data_txn *txn, const struct data_key *key, s
         return slice_of(key->lent_string.data + offset, data_txn_charge(txn, len) ? len : 0);
     if (key->head.generation == 0)
         return slice_of(key->inline_value + offset, len);
-    uint8_t *copy = data_txn_scratch(txn, len);
+    uint8_t *copy = expect_work(txn, len) ? data_txn_scratch(txn, len) : NULL;
     if (copy == NULL)
         return slice_of(NULL, 0);
     data_bytes_read(txn, key, offset, len, copy);

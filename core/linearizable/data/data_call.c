@@ -117,6 +117,8 @@ static bool passes_import(struct data_call *call)
     return data_call_error(call, DATA_IMPORTING);
 }
 
+enum { FEW_ARGUMENTS = 64 };
+
 int data_execute(struct data_txn *txn, const struct data_command *command, uint32_t argc,
                  const struct slice *argv, struct resp_out *reply)
 {
@@ -134,9 +136,12 @@ int data_execute(struct data_txn *txn, const struct data_command *command, uint3
     struct data_growth before = txn->growth;
 
     data_txn_start_command(txn);
+    if (argc > FEW_ARGUMENTS)
+        data_txn_expect(txn, argc / 2);
     txn->command_reply = reply;
     txn->reads = command->flags & CMD_READONLY;
-    if (check(&call) && (txn->state.config.import.until_ms == 0 || passes_import(&call)) &&
+    if (txn->error == 0 && check(&call) &&
+        (txn->state.config.import.until_ms == 0 || passes_import(&call)) &&
         (!txn->full || has_room(&call)))
         command->run(&call);
     if (command->flags & (CMD_WRITE | CMD_KEYSPACE | CMD_COORDINATION)) {

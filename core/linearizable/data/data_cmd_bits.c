@@ -145,6 +145,7 @@ static int64_t count_bits(struct data_txn *txn, const struct data_key *key, stru
     size_t at = (size_t)range.start / 8, len;
     int64_t count = 0;
 
+    data_txn_expect(txn, ((size_t)range.end / 8 + 1 - at) / DATA_ELEMENT_BYTES);
     for (; (len = read_piece(txn, key, range, at, 0, piece)) > 0; at += len)
         count += (int64_t)popcount_bytes(piece, len);
     return count;

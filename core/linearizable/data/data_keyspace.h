@@ -147,6 +147,10 @@ struct data_leader {
     bool
         omits_values; /* the command needs no inline values, so the host may return zeros in their place */
 
+    /* A request that cannot pause has failed with -ERR_AGAIN, because it has announced `short_elements` (data_txn_expect()). */
+    bool is_long;
+    uint16_t short_elements; /* 0: no limit */
+
     struct data_quota quota;
     struct data_uses **uses; /* with `follows`: where to collect the keys that are read, or NULL */
 

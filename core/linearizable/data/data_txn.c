@@ -177,6 +177,19 @@ bool data_txn_pause(struct data_txn *txn)
     return txn->error == 0;
 }
 
+void data_txn_expect(struct data_txn *txn, uint64_t elements)
+{
+    struct data_leader *leader = txn->keyspace->leader;
+
+    if (leader == NULL || leader->short_elements == 0 || leader->txn != txn || txn->error != 0)
+        return;
+    leader->is_long = elements >= leader->short_elements;
+    if (leader->is_long)
+        data_txn_fail(txn, -ERR_AGAIN);
+    else
+        leader->short_elements -= (uint16_t)elements;
+}
+
 /* The key may point into the previous row, so it moves to *copy first. */
 static bool pause_with_key(struct data_txn *txn, struct slice *key, struct data_row_key *copy)
 {

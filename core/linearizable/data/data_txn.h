@@ -53,6 +53,12 @@ static inline bool data_txn_pause_after(struct data_txn *txn, size_t bytes)
     return data_txn_pause(txn);
 }
 
+/* Announce the work on so many elements. A host that cannot pause here then starts the request again before that work, and not after it. */
+void data_txn_expect(struct data_txn *txn, uint64_t elements);
+
+/* So many bytes of a string count as an element. */
+#define DATA_ELEMENT_BYTES 1024
+
 /* Set txn->started_ns, if the host has a clock and it is still 0. The first pause does that, so short requests read no clock. */
 static inline void data_txn_start_clock(struct data_txn *txn)
 {

@@ -188,11 +188,20 @@ static double real_score(const struct item *match)
     return score;
 }
 
+enum { FEW_CANDIDATES = 96 }; /* a shorter search is not worth counting */
+
+static void expect_ranges(struct search *s, const struct geo_range *ranges, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        data_txn_expect(s->call->txn, collection_count_below(&s->zset, ranges[i].end, false) -
+                                          collection_count_below(&s->zset, ranges[i].start, false));
+}
+
 static void find_matches(struct search *s, struct item_batch *matches)
 {
     uint64_t most = s->any ? (uint64_t)s->count : UINT64_MAX;
     struct geo_range ranges[GEO_RANGES_MAX];
-    size_t count = geo_cover(&s->shape, ranges);
+    size_t count = geo_cover(&s->shape, ranges), candidates = 0;
     double distance_m;
 
     for (size_t i = 0; i < count && matches->len < most; i++) {
@@ -200,6 +209,8 @@ static void find_matches(struct search *s, struct item_batch *matches)
              rank < collection_size(&s->zset) && matches->len < most &&
              data_txn_charge(s->call->txn, CANDIDATE_COST);
              rank++) {
+            if (++candidates == FEW_CANDIDATES && !s->any)
+                expect_ranges(s, ranges, count);
             struct item item = collection_at(&s->zset, rank);
 
             if (item.score >= ranges[i].end)

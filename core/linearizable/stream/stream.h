@@ -43,6 +43,7 @@ bool stream_open_head(struct data_txn *txn, struct stream *s);
 /* Announce that the command will read these ranks, so that a miss fetches them together. */
 static inline void stream_expect(struct stream *s, uint64_t rank, uint64_t count, bool reverse)
 {
+    data_txn_expect(s->txn, count);
     s->tree.expected = (struct rank_range){
         .first = s->trimmed + rank, .end = s->trimmed + rank + count, .reverse = reverse};
 }

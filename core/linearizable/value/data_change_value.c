@@ -54,6 +54,7 @@ static void record_value(struct collection *c, bool is_new)
             data_change_set(txn, &c->key, data_bytes_view(txn, &c->key, 0, c->key.head.size));
         break;
     case DATA_COLLECTIONS:
+        data_txn_expect(txn, collection_size(c));
         for (uint64_t rank = 0; rank < collection_size(c) && goes_on(txn); rank++)
             collection_record(c, collection_at(c, rank));
         break;

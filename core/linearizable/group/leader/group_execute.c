@@ -4,7 +4,8 @@
 #include "base/varint.h"
 #include "core/linearizable/data/data_request.h"
 
-/* A request is long if its work exceeds this many slices. */
+/* A request is long if it announces so many elements. One that does not announce its work is long after so many slices. */
+#define LONG_ELEMENTS         768
 #define TRIAL_SLICES          4
 #define BLOCKING_TRIAL_SLICES 128
 
@@ -198,7 +199,7 @@ static bool run_extension(void *batch, struct data_txn *txn, uint32_t argc,
     struct group_batch *b = batch;
 
     ASSERT(!b->cold.speculative);
-    b->trial_work = 0;
+    b->trial_work = b->lead->data.short_elements = 0;
     b->lead->data.dependency = DATA_DEPENDS_ON_LOG;
     return b->cold.misses == 0 && b->set->hooks.command != NULL &&
            b->set->hooks.command(b, txn, argc, argv, reply);
@@ -223,12 +224,17 @@ static bool execute_directly(struct group_batch *b, struct slice request)
 {
     ASSERT(!(b->flags & GROUP_BLOCKS) && request.len > 0);
     const struct data_request_extension extension = {.arg = b, .run = run_extension};
+    struct data_leader *data = &b->lead->data;
 
     group_txn_limit(b, b->set->host.script == NULL ? 0 : TRIAL_SLICES);
+    data->short_elements = b->trial_work != 0 ? LONG_ELEMENTS : 0;
+    data->is_long = false;
     int rc = data_request_execute_with(&b->keyspace, &b->lead->effects, request,
                                        b->flags & GROUP_WRITE, &b->lead->reply, &extension);
-    bool again = b->cold.misses == 0 ? b->too_long : b->cold.missed_too_often && b->trial_work != 0;
+    bool again = b->cold.misses == 0 ? b->too_long || data->is_long
+                                     : b->cold.missed_too_often && b->trial_work != 0;
 
+    data->short_elements = 0;
     if (again)
         b->cold.misses = 0;
     group_txn_limit(b, 0);
