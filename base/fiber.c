@@ -1,9 +1,11 @@
-/* A second stack, on ucontext. */
+/* A second stack. ucontext starts it, and jumps switch to it, because swapcontext() makes a system call. */
+#undef _FORTIFY_SOURCE /* it forbids a jump to another stack */
 #include "base/fiber.h"
 
 #include "base/check.h"
 #include "base/err.h"
 
+#include <setjmp.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <ucontext.h>
@@ -25,10 +27,11 @@ __attribute__((weak)) void __tsan_switch_to_fiber(void *fiber, unsigned flags);
 /* NOLINTEND(bugprone-reserved-identifier) */
 
 struct side {
-    ucontext_t context;
+    sigjmp_buf place;
+    const ucontext_t *start; /* instead of `place`, until the first switch */
     const void *bottom;
     size_t size;
-    void *fiber;
+    void *fake, *fiber;
 };
 
 struct fiber {
@@ -37,6 +40,7 @@ struct fiber {
     void *memory;
     bool finished, cancelled;
     struct side outside, inside;
+    ucontext_t start;
 };
 
 /* makecontext() cannot pass a pointer. */
@@ -50,18 +54,23 @@ static void arrive(void *fake, struct side *from)
 
 static void switch_to(struct side *here, struct side *there)
 {
-    void *fake = NULL;
+    if (sigsetjmp(here->place, 0) != 0) {
+        arrive(here->fake, there);
+        return;
+    }
+    const ucontext_t *start = there->start;
 
+    there->start = NULL;
     if (__sanitizer_start_switch_fiber != NULL)
-        __sanitizer_start_switch_fiber(&fake, there->bottom, there->size);
+        __sanitizer_start_switch_fiber(&here->fake, there->bottom, there->size);
     if (__tsan_switch_to_fiber != NULL) {
         here->fiber = __tsan_get_current_fiber();
         __tsan_switch_to_fiber(there->fiber, 0);
     }
-    int rc = swapcontext(&here->context, &there->context);
-
-    ASSERT(rc == 0);
-    arrive(fake, there);
+    if (start == NULL)
+        siglongjmp(there->place, 1);
+    setcontext(start);
+    UNREACHABLE();
 }
 
 static void serve(void)
@@ -87,7 +96,7 @@ struct fiber *fiber_new(void (*run)(void *arg), void *arg)
     struct fiber *s = calloc(1, sizeof *s);
 
     if (s == NULL || (s->memory = aligned_alloc(GUARD_BYTES, GUARD_BYTES + STACK_BYTES)) == NULL ||
-        initialize(&s->inside.context) != 0 || mprotect(s->memory, GUARD_BYTES, PROT_NONE) != 0) {
+        initialize(&s->start) != 0 || mprotect(s->memory, GUARD_BYTES, PROT_NONE) != 0) {
         free(s != NULL ? s->memory : NULL);
         free(s);
         return NULL;
@@ -97,11 +106,10 @@ struct fiber *fiber_new(void (*run)(void *arg), void *arg)
     s->run = run;
     s->arg = arg;
     s->finished = true;
-    s->inside.bottom = s->inside.context.uc_stack.ss_sp = (char *)s->memory + GUARD_BYTES;
-    s->inside.size = s->inside.context.uc_stack.ss_size = STACK_BYTES;
-    makecontext(&s->inside.context, serve, 0);
-    /* Otherwise AddressSanitizer clears the stack's shadow at every switch. */
-    s->inside.context.uc_stack = (stack_t){0};
+    s->inside.bottom = s->start.uc_stack.ss_sp = (char *)s->memory + GUARD_BYTES;
+    s->inside.size = s->start.uc_stack.ss_size = STACK_BYTES;
+    makecontext(&s->start, serve, 0);
+    s->inside.start = &s->start;
     if (__tsan_create_fiber != NULL)
         s->inside.fiber = __tsan_create_fiber(0);
     return s;
