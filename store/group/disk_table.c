@@ -11,10 +11,12 @@
 
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
 enum {
     ARENA_MIN = 2048,
     ARENA_MAX = 1 << 20, /* unless one reservation needs more */
+    POPULATED_FROM = 64 << 10,
     HUGE_PAGE = 2 << 20,
     HUGE_FROM = 4 * HUGE_PAGE, /* bytes of a table */
     PREFETCH_BYTES = 256,      /* of a node, whose first value follows its key */
@@ -218,6 +220,14 @@ static struct disk_arena *new_huge_arena(struct disk_table *t)
     return arena;
 }
 
+/* One call costs less than a fault for each page. */
+static void populate(void *memory, size_t bytes)
+{
+    const size_t page = (size_t)getpagesize(), skipped = -(uintptr_t)memory % page;
+
+    madvise((char *)memory + skipped, (bytes - skipped) / page * page, MADV_POPULATE_WRITE);
+}
+
 int disk_table_reserve(struct disk_table *t, const struct disk_room *room)
 {
     size_t needed = room->bytes + room->count * NODE_MAX;
@@ -241,6 +251,8 @@ int disk_table_reserve(struct disk_table *t, const struct disk_room *room)
 
     if (arena == NULL)
         return -ERR_NOMEM;
+    if (!huge && capacity >= POPULATED_FROM)
+        populate(arena, capacity);
     *arena = (struct disk_arena){.older = t->arena, .huge = huge, .capacity = capacity};
     t->arena = arena;
     t->bytes += capacity;
