@@ -79,6 +79,8 @@ void counter_each_info_field(const char *section,
     size_t prefix = strlen(section);
 
     for (uint32_t i = 0; i < COUNTER_COUNT; i++) {
+        if (strstr(table[i].info, section) == NULL)
+            continue;
         for (const char *at = table[i].info; *at != 0; at += strspn(at, " ")) {
             size_t len = strcspn(at, " ");
 

@@ -19,11 +19,15 @@ static _Atomic uint64_t *words_of(const struct slot_pair *s, size_t capacity, ui
 static void copy_in(_Atomic uint64_t *words, const void *data, size_t len)
 {
     const uint8_t *from = data;
+    uint64_t word, last = 0;
 
-    for (size_t at = 0; at < len; at += 8) {
-        uint64_t word = 0;
-        memcpy(&word, from + at, len - at < 8 ? len - at : 8);
-        atomic_store_explicit(words + at / 8, word, memory_order_relaxed);
+    for (size_t i = 0; i < len / 8; i++) {
+        memcpy(&word, from + 8 * i, 8);
+        atomic_store_explicit(words + i, word, memory_order_relaxed);
+    }
+    if (len % 8 != 0) {
+        memcpy(&last, from + len / 8 * 8, len % 8);
+        atomic_store_explicit(words + len / 8, last, memory_order_relaxed);
     }
 }
 
@@ -33,7 +37,11 @@ static void copy_out(void *data, const _Atomic uint64_t *words, size_t len)
 
     for (size_t at = 0; at < len; at += 8) {
         uint64_t word = atomic_load_explicit(words + at / 8, memory_order_relaxed);
-        memcpy(to + at, &word, len - at < 8 ? len - at : 8);
+
+        if (len - at >= 8) /* a fixed size needs no call */
+            memcpy(to + at, &word, 8);
+        else
+            memcpy(to + at, &word, len - at);
     }
 }
 
