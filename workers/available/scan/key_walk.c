@@ -16,6 +16,7 @@
 #define LANES        4
 #define STEP_ROWS    32u             /* of a walk that does something for each key */
 #define MOST_ROWS    256u            /* asked for at once */
+#define FIRST_STEPS  7u              /* of a walk for one key, which double their rows */
 #define MOST_STEPS   512u            /* of a resumable walk that finds nothing */
 #define MOST_PATTERN (2 * LIMIT_KEY) /* each byte of a key may stand behind a backslash */
 #define MOST_BYTES   ((size_t)64 << 20)
@@ -225,6 +226,7 @@ static int ask(struct pending *p, struct key_walk *walk, struct lane *lane, uint
 {
     struct engine *e = engine_of(p);
     uint32_t rows = walk->setup.resumable && walk->setup.rows < MOST_ROWS ? walk->setup.rows
+                    : walk->setup.round && walk->steps < FIRST_STEPS      ? 2u << walk->steps
                     : p->write && !has_batches(e)                         ? STEP_ROWS
                                                                           : MOST_ROWS;
     struct engine_scan scan = {.partition = lane->partition,
