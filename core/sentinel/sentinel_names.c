@@ -18,7 +18,8 @@ const struct sentinel_name *sentinel_names_find(const struct sentinel_names *nam
     return NULL;
 }
 
-static const char *add(struct sentinel_names *names, struct slice text, uint8_t database)
+static const char *add(struct sentinel_names *names, struct slice text, uint8_t database,
+                       bool configured)
 {
     const struct sentinel_name *known = sentinel_names_find(names, text);
     size_t at = known != NULL ? (size_t)(known - names->at) : names->count;
@@ -27,7 +28,7 @@ static const char *add(struct sentinel_names *names, struct slice text, uint8_t 
         return "a name must have 1 to 63 bytes";
     if (at == SENTINEL_NAMES_MAX)
         return "more than 64 names, counting mymaster and the cluster's name";
-    names->at[at] = (struct sentinel_name){.database = database};
+    names->at[at] = (struct sentinel_name){.database = database, .configured = configured};
     memcpy(names->at[at].text, text.data, text.len);
     names->count += known == NULL;
     return NULL;
@@ -46,17 +47,17 @@ static const char *add_entry(struct sentinel_names *names, struct slice entry, u
         (!number_parse_int64(slice_of(colon + 1, entry.len - len - 1), &database) || database < 0 ||
          database >= databases))
         return "a colon must be followed by the number of a database, as in jobs:2";
-    return add(names, slice_of(entry.data, len), (uint8_t)database);
+    return add(names, slice_of(entry.data, len), (uint8_t)database, true);
 }
 
 const char *sentinel_names_parse(const char *cluster, const char *list, uint32_t databases,
                                  struct sentinel_names *out)
 {
     out->count = 0;
-    const char *error = add(out, slice_str("mymaster"), SENTINEL_NO_DATABASE);
+    const char *error = add(out, slice_str("mymaster"), SENTINEL_NO_DATABASE, false);
 
     if (error == NULL)
-        error = add(out, slice_str(cluster), SENTINEL_NO_DATABASE);
+        error = add(out, slice_str(cluster), SENTINEL_NO_DATABASE, false);
     while (error == NULL && *(list += strspn(list, SEPARATORS)) != '\0') {
         size_t len = strcspn(list, SEPARATORS);
 

@@ -11,6 +11,7 @@
 struct sentinel_name {
     char text[LIMIT_NAME];
     uint8_t database; /* whose leader it follows */
+    bool configured;  /* it is in the list */
 };
 
 struct sentinel_names {

@@ -149,13 +149,31 @@ static enum call_result await_choice(struct call *call)
     return CALL_AGAIN;
 }
 
-/* Fill `masters` for all names. False if a choice is pending. */
-static bool locate_all(struct call *call, struct sentinel_master masters[SENTINEL_NAMES_MAX])
+/* The names in lists of masters: the configured ones, and mymaster unless one of those follows its database. Some clients
+ * refuse a master that has two names. */
+static struct sentinel_names listed_names(const struct call *call)
+{
+    const struct sentinel_names *all = names_of(call);
+    uint32_t database = sentinel_database_of(call->engine, &all->at[0]);
+    struct sentinel_names listed = {0};
+    bool is_named = false;
+
+    for (const struct sentinel_name *n = all->at; n < all->at + all->count; n++)
+        is_named |= n->configured && sentinel_database_of(call->engine, n) == database;
+    for (const struct sentinel_name *n = all->at; n < all->at + all->count; n++)
+        if (n->configured || (n == all->at && !is_named))
+            listed.at[listed.count++] = *n;
+    return listed;
+}
+
+/* Fill `masters` for the names. False if a choice is pending. */
+static bool locate_all(struct call *call, const struct sentinel_names *names,
+                       struct sentinel_master masters[SENTINEL_NAMES_MAX])
 {
     bool settled = true;
 
-    for (uint32_t i = 0; i < names_of(call)->count; i++) {
-        masters[i] = *sentinel_locate(call->conn, &names_of(call)->at[i]);
+    for (uint32_t i = 0; i < names->count; i++) {
+        masters[i] = *sentinel_locate(call->conn, &names->at[i]);
         settled &= masters[i].choice.verdict != SENTINEL_PENDING;
     }
     return settled;
@@ -202,11 +220,11 @@ enum call_result cmd_sentinel_master(struct call *call)
 
 enum call_result cmd_sentinel_masters(struct call *call)
 {
-    const struct sentinel_names *names = names_of(call);
+    const struct sentinel_names listed = listed_names(call), *names = &listed;
     struct sentinel_master masters[SENTINEL_NAMES_MAX] = {0};
     uint32_t count = 0;
 
-    if (!locate_all(call, masters))
+    if (!locate_all(call, names, masters))
         return await_choice(call);
     struct resp_out *out = call_out(call);
 
@@ -435,13 +453,14 @@ void cmd_sentinel_write_link(struct resp_out *text, const struct engine *e,
 
 enum call_result cmd_sentinel_role(struct call *call)
 {
+    const struct sentinel_names names = listed_names(call);
     struct resp_out *out = call_out(call);
 
     resp_array(out, 2);
     resp_text(out, "sentinel");
-    resp_array(out, names_of(call)->count);
-    for (uint32_t i = 0; i < names_of(call)->count; i++)
-        resp_text(out, names_of(call)->at[i].text);
+    resp_array(out, names.count);
+    for (uint32_t i = 0; i < names.count; i++)
+        resp_text(out, names.at[i].text);
     return CALL_DONE;
 }
 
@@ -470,10 +489,9 @@ static void write_server_section(struct call *call, struct resp_out *text)
     resp_printf(text, "uptime_in_seconds:%llu\r\n", (ull)info.uptime_s);
 }
 
-static void write_sentinel_section(const struct call *call, const struct sentinel_master *masters,
-                                   struct resp_out *text)
+static void write_sentinel_section(const struct call *call, const struct sentinel_names *names,
+                                   const struct sentinel_master *masters, struct resp_out *text)
 {
-    const struct sentinel_names *names = names_of(call);
     uint32_t sentinels = count_quorum(call).others + 1;
 
     resp_printf(text, "# Sentinel\r\nsentinel_masters:%u\r\n", names->count);
@@ -490,10 +508,11 @@ static void write_sentinel_section(const struct call *call, const struct sentine
 enum call_result cmd_sentinel_info(struct call *call)
 {
     struct sentinel_master masters[SENTINEL_NAMES_MAX] = {0};
+    const struct sentinel_names names = listed_names(call);
     bool server = wants_section(call, "server"), sentinel = wants_section(call, "sentinel");
     struct resp_out text;
 
-    if (sentinel && !locate_all(call, masters))
+    if (sentinel && !locate_all(call, &names, masters))
         return await_choice(call);
     resp_init(&text);
     if (server)
@@ -501,7 +520,7 @@ enum call_result cmd_sentinel_info(struct call *call)
     if (server && sentinel)
         resp_printf(&text, "\r\n");
     if (sentinel)
-        write_sentinel_section(call, masters, &text);
+        write_sentinel_section(call, &names, masters, &text);
     resp_take_text(call_out(call), &text);
     return CALL_DONE;
 }

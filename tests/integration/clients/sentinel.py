@@ -7,6 +7,7 @@ from lib_failover import healthy_leader, settled_leader
 
 NODES = (1, 2, 3)
 NAMES = [b"mymaster", b"local", b"harbor", b"jobs"]
+LISTED = NAMES[2:]  # the first two are other names of harbor
 SENTINEL_OFFSET = 4
 cluster = Cluster(options=["partitions=16", "databases=3", "sentinel_names=harbor, jobs:2",
                            f"sentinel_port={{port+{SENTINEL_OFFSET}}}", "sentinel_password=guard"])
@@ -49,7 +50,7 @@ def subscribe(stack, k):
     subscribers = [stack.enter_context(r) for r in (Redis(cluster.port(k) + 2), sentinel(k))]
     for r in subscribers:
         r("HELLO", 3)
-        eventually("masters", lambda: len(r("SENTINEL", "MASTERS")) == len(NAMES))
+        eventually("masters", lambda: len(r("SENTINEL", "MASTERS")) == len(LISTED))
         equal(r("SUBSCRIBE", "+switch-master")[2], 1)
     return subscribers
 
@@ -74,7 +75,7 @@ def every_worker_names_the_leader_of_the_names_database():
 def replies_have_the_form_of_redis_sentinel():
     for r, offset in (cluster.redis(1), 0), (sentinel(1), SENTINEL_OFFSET):
         masters = eventually("masters", lambda: r("SENTINEL", "MASTERS"))
-        equal([master[1] for master in masters], NAMES)
+        equal([master[1] for master in masters], LISTED)
         equal(masters[0][:10:2], [b"name", b"ip", b"port", b"runid", b"flags"])
         equal(eventually("replicas", lambda: r("SENTINEL", "REPLICAS", "local"))[0][:10:2], masters[0][:10:2])
         equal(r("SENTINEL", "get-master-addr-by-name", "other"), None)
@@ -95,10 +96,10 @@ def replies_have_the_form_of_redis_sentinel():
 @case
 def sentinel_port_is_a_sentinel_and_nothing_else():
     with sentinel(1) as r, cluster.redis(1) as front:
-        equal(r("ROLE"), [b"sentinel", NAMES])
+        equal(r("ROLE"), [b"sentinel", LISTED])
         equal(r("HELLO", 3)[b"mode"], b"sentinel")
         equal(r.info("server")["redis_mode"], "sentinel")
-        equal(r.info("sentinel")["sentinel_masters"], "4")
+        equal(r.info("sentinel")["sentinel_masters"], "2")
         equal(r("INFO", "keyspace"), b"txt:")
         for command in "GET a", "SELECT 1", "PUBLISH a b", "CLIENT LIST", "CONFIG GET *", "EVAL a 0", "MONITOR":
             assert refusal(r, *command.split()).startswith("ERR unknown "), command
