@@ -7,6 +7,7 @@
 #define CLOCKWISE_CONF_CONF_H
 
 #include "core/limits.h"
+#include "core/linearizable/data/data_config.h"
 #include "core/protocol.h"
 
 #include <stddef.h>
@@ -55,6 +56,12 @@ struct conf_prefix {
     char prefix[LIMIT_NAME];
     uint32_t n, r, w, pr, pw, dw;
     uint32_t mergeable_types, relaxed; /* 0 or 1 */
+};
+
+/* What a [database N] section declares. workers/worker_declared.c stores it in the database. */
+struct conf_database {
+    uint64_t keys; /* a bit for each enum data_config_key that has a line */
+    struct data_config config;
 };
 
 enum conf_profile { CONF_PROFILE_DYNAMO, CONF_PROFILE_REDIS };
@@ -112,9 +119,10 @@ struct conf {
         auto_workers; /* what workers = auto means if the ports leave room; 0: workers is set */
     uint32_t prefix_count;
     struct conf_prefix prefix[CONF_PREFIXES]; /* longest prefix first */
-    uint8_t q_bits;                           /* partitions == 1 << q_bits */
-    uint16_t line[CONF_KEYS];                 /* where the key was set; 0: not in the file */
-    /* There are flags and no file. Without seeds, the auto ports then stay 0 until the supervisor chooses them. */
+    struct conf_database database[LIMIT_DATABASES];
+    uint8_t q_bits;           /* partitions == 1 << q_bits */
+    uint16_t line[CONF_KEYS]; /* where the key was set; 0: not in the file */
+    /* There are flags and no file, or a redis.conf. Without seeds, the auto ports then stay 0 until the supervisor chooses them. */
     bool flags_only;
 };
 
@@ -132,9 +140,10 @@ struct conf_key {
 int conf_load(struct conf *out, const char *path, char error[CONF_ERROR]);
 
 /* Load the file that the user wrote. Beyond conf_load(), read requirepass_file and secret_file, and
- * pass "file:line: warning: text" to warn for each value that is legal but probably a mistake. `flags` may be NULL. */
+ * pass "file:line: warning: text" to warn for each value that is legal but probably a mistake. `flags` may be NULL.
+ * Otherwise the file may be a redis.conf, whose settings go into *flags. */
 struct conf_flags;
-int conf_load_user(struct conf *out, const char *path, const struct conf_flags *flags,
+int conf_load_user(struct conf *out, const char *path, struct conf_flags *flags,
                    void (*warn)(const char *text), char error[CONF_ERROR]);
 
 /* Set the numeric addresses that bind resolved to, and check them. `announced` has those of announce,

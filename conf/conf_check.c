@@ -374,3 +374,13 @@ int conf_listen_on(struct conf *c, const struct conf_hosts *listen,
         return conf_refuse(error, "%s: %s", conf_key_at(blame)->key, reason);
     return 0;
 }
+
+const char *conf_database_fault(const struct conf *c, uint32_t database)
+{
+    if (database >= c->cluster.databases)
+        return "there is no such database; see [cluster] databases";
+    return database == 0 && c->cluster.db0_mode != CONF_DB0_LINEARIZABLE
+               ? "only a linearizable database has settings, and database 0 is not; choose another "
+                 "database, or start a new cluster with profile = redis"
+               : NULL;
+}

@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "conf/conf_flags.h"
+#include "conf/conf_redis.h"
 #include "conf/text.h"
 
 #include <ctype.h>
@@ -35,6 +36,8 @@ static const char *const prefix_keys[] = {"n", "r", "w", "pr", "pw", "dw"};
 struct loading {
     struct conf *conf;
     const char *path;
+    struct conf_flags *flags;
+    struct buf redis_text;          /* of the file, if it has Redis's format */
     void (*warn)(const char *text); /* NULL: this is not the user's file */
     char *next, *end;               /* the text that is still to be read */
     char line_end;
@@ -47,6 +50,8 @@ struct loading {
     unsigned prefix_line[CONF_PREFIXES][PREFIX_KEYS]; /* where the key was set, or 0 */
     unsigned mergeable_line[CONF_PREFIXES], relaxed_line[CONF_PREFIXES]; /* likewise */
     unsigned prefix_section[CONF_PREFIXES]; /* line of the first section heading */
+    uint32_t database;                      /* of this section, if it is a database section */
+    unsigned database_section[LIMIT_DATABASES], database_line[LIMIT_DATABASES][DATA_CONFIG_KEYS];
 };
 
 static int fail(struct loading *l, unsigned line, const char *format, ...)
@@ -123,6 +128,20 @@ static void open_prefix(struct loading *l, char *quoted)
         fail(l, l->line, "more than %d prefix sections", CONF_PREFIXES);
 }
 
+/* Open the section [database N]; `number` is what follows the word. */
+static void open_database(struct loading *l, char *number)
+{
+    int64_t database;
+
+    if (conf_value_number(conf_text_bare(number, false), 0, LIMIT_DATABASES - 1, &database) != 0) {
+        fail(l, l->line, "there is no such database; write [database N] with a number from 0 to %d",
+             LIMIT_DATABASES - 1);
+        return;
+    }
+    l->database = (uint32_t)database;
+    l->database_section[database] = l->line;
+}
+
 /* Check a heading from after its '[', and return the section's name in lower case. libinih would
  * overlook an unknown section without keys, and text after the bracket. */
 static const char *read_heading(struct loading *l, char *text)
@@ -142,13 +161,17 @@ static const char *read_heading(struct loading *l, char *text)
         open_prefix(l, conf_text_skip_blanks(text + strlen("prefix")));
         return "prefix";
     }
+    if (strncasecmp(text, "database", strlen("database")) == 0) {
+        open_database(l, text + strlen("database"));
+        return "database";
+    }
     text = conf_text_plain(text);
     for (char *at = text; *at != 0; at++)
         *at = (char)tolower((unsigned char)*at);
     if (!conf_section_exists(text))
         fail(l, l->line,
-             "unknown section [%.40s]; the sections are node, cluster, storage, security, limits "
-             "and prefix",
+             "unknown section [%.40s]; the sections are node, cluster, storage, security, limits, "
+             "prefix and database",
              l->after_secret ? "..." : text);
     return text;
 }
@@ -266,6 +289,30 @@ static int set_prefix_key(struct loading *l, const char *key)
     return unknown_key(l, "prefix", key);
 }
 
+static int set_database_key(struct loading *l, const char *typed)
+{
+    struct conf_database *d = &l->conf->database[l->database];
+    enum data_config_key key = 0;
+    char names[CONF_ERROR / 2] = "";
+
+    for (; key < DATA_CONFIG_KEYS && !conf_key_is(data_config_name(key), typed, strlen(typed));
+         key++)
+        snprintf(names + strlen(names), sizeof names - strlen(names), "%s%s", key > 0 ? ", " : "",
+                 data_config_name(key));
+    if (key == DATA_CONFIG_KEYS)
+        return fail(l, l->line, "unknown key; a database has the settings %s", names);
+    unsigned *line = &l->database_line[l->database][key];
+
+    if (*line != 0)
+        return fail(l, l->line, "%s was already set in line %u", typed, *line);
+    const char *why =
+        data_config_parse(&d->config, key, slice_str(conf_text_bare(l->value, false)));
+
+    d->keys |= 1u << key;
+    *line = l->line;
+    return why != NULL ? bad_value(l, typed, why, false) : 0;
+}
+
 /* A master's name may have any punctuation, so what looks like another syntax for lists gets only a warning. */
 static const char *master_names(struct loading *l, const char *key)
 {
@@ -335,17 +382,10 @@ static int on_key(void *arg, const char *section, const char *key, const char *e
     struct loading *l = arg;
 
     (void)empty;
+    if (strcmp(section, "database") == 0)
+        return set_database_key(l, key) == 0;
     return (strcmp(section, "prefix") == 0 ? set_prefix_key(l, key) : set_key(l, section, key)) ==
            0;
-}
-
-/* CR ends lines only in a file without LF (but for one at its end). Elsewhere it is part of the line,
- * so a comment or a password that contains one keeps its meaning. */
-static char line_end_of(const char *text)
-{
-    const char *lf = strchr(text, '\n');
-
-    return strchr(text, '\r') != NULL && (lf == NULL || lf[strspn(lf, "\r\n")] == 0) ? '\r' : '\n';
 }
 
 static int read_file(struct loading *l)
@@ -359,12 +399,15 @@ static int read_file(struct loading *l)
     close(fd);
     if (fault != NULL) {
         fail(l, 0, "%s", fault);
+    } else if (l->flags != NULL && conf_redis_has_format((char *)buf_head(&text))) {
+        l->redis_text = text;
+        return 0;
     } else {
         l->next = (char *)buf_head(&text);
         l->end = l->next + buf_len(&text) - 1;
         if (l->next == l->end)
             warn_at(l, 1, "empty file", "every key has its default value");
-        l->line_end = line_end_of(l->next);
+        l->line_end = conf_text_line_end(l->next);
         int rc = ini_parse_stream(next_line, l, on_key, l);
         if (rc != 0)
             fail(l, rc > 0 ? (unsigned)rc : 0, "cannot be parsed");
@@ -436,6 +479,17 @@ static int finish_prefixes(struct loading *l)
     return 0;
 }
 
+static int finish_databases(struct loading *l)
+{
+    for (uint32_t i = 0; i < LIMIT_DATABASES; i++)
+        if (l->database_section[i] != 0 && conf_database_fault(l->conf, i) != NULL)
+            return fail(l, l->database_section[i], "[database %u]: %s", i,
+                        conf_database_fault(l->conf, i));
+    if (l->flags != NULL)
+        conf_flags_declare(l->flags, l->conf);
+    return 0;
+}
+
 static int longer_first(const void *a, const void *b)
 {
     const struct conf_prefix *pa = a, *pb = b;
@@ -449,11 +503,14 @@ int conf_load(struct conf *out, const char *path, char error[CONF_ERROR])
     return conf_load_user(out, path, NULL, NULL, error);
 }
 
-int conf_load_user(struct conf *out, const char *path, const struct conf_flags *flags,
+int conf_load_user(struct conf *out, const char *path, struct conf_flags *flags,
                    void (*warn)(const char *text), char error[CONF_ERROR])
 {
-    struct loading l = {
-        .conf = out, .path = path != NULL ? path : "defaults", .warn = warn, .error = error};
+    struct loading l = {.conf = out,
+                        .path = path != NULL ? path : "defaults",
+                        .flags = flags,
+                        .warn = warn,
+                        .error = error};
     char reason[CONF_ERROR];
     unsigned blame = 0;
 
@@ -466,8 +523,10 @@ int conf_load_user(struct conf *out, const char *path, const struct conf_flags *
     }
     if (path != NULL && read_file(&l) != 0)
         return -ERR_INVAL;
-    out->flags_only = path == NULL && flags != NULL && flags->count > 0;
-    if (flags != NULL && conf_flags_apply(flags, out, error) != 0)
+    out->flags_only =
+        flags != NULL && (path == NULL ? flags->count > 0 : buf_len(&l.redis_text) > 0);
+    if (flags != NULL && (conf_flags_read(flags, path, &l.redis_text, error) != 0 ||
+                          conf_flags_apply(flags, out, error) != 0))
         return -ERR_INVAL;
     if (warn != NULL && finish_user_file(&l) != 0)
         return -ERR_INVAL;
@@ -477,7 +536,7 @@ int conf_load_user(struct conf *out, const char *path, const struct conf_flags *
                     "port: 0 needs --unixsocket, and a node without a configuration file or seeds");
     if (conf_resolve(out, &blame, reason) != 0 || conf_check(out, &blame, reason) != 0)
         return fail(&l, out->line[blame], "%s: %.300s", conf_key_at(blame)->key, reason);
-    if (finish_prefixes(&l) != 0)
+    if (finish_prefixes(&l) != 0 || finish_databases(&l) != 0)
         return -ERR_INVAL;
     qsort(out->prefix, out->prefix_count, sizeof out->prefix[0], longer_first);
     out->q_bits = (uint8_t)__builtin_ctz(out->cluster.partitions);

@@ -2,6 +2,7 @@
 #include "conf/conf_flags.h"
 
 #include "base/err.h"
+#include "base/log.h"
 #include "base/paths.h"
 #include "base/rand.h"
 #include "base/words.h"
@@ -9,6 +10,7 @@
 #include "conf/value.h"
 
 #include <ctype.h>
+#include <errno.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <stdlib.h>
@@ -67,18 +69,20 @@ static int refuse_unknown(const char *name, const struct option *own, char error
 
 static bool has_type(int key, const char *types)
 {
-    const char *type = conf_key_at((unsigned)key)->type;
+    const char *type = key < CONF_KEYS ? conf_key_at((unsigned)key)->type : "";
 
     return amount_find_word(types, type, strlen(type)) >= 0;
 }
 
 static int store(struct conf_flags *f, int key, const char *name, const char *value,
-                 char error[CONF_ERROR])
+                 const struct conf_source *source, char error[CONF_ERROR])
 {
     bool is_path = has_type(key, getenv("CREDENTIALS_DIRECTORY") ? "PATH" : "PATH|SECRET_FILE");
     char cwd[PATH_MAX] = "";
     size_t len = strlen(value);
 
+    if (source->line != 0 && f->value[key] != NULL && f->source[key].line == 0)
+        return 0;
     /* The children read the value from a line of the effective file. */
     if (len > 0 && (strpbrk(value, "\r\n\t\v\f") || value[0] == ' ' || value[len - 1] == ' '))
         return conf_refuse(error, "--%s: the value has a line break or stray blanks", name);
@@ -88,6 +92,7 @@ static int store(struct conf_flags *f, int key, const char *name, const char *va
     if (asprintf(&f->value[key], "%s%s%s", cwd, strlen(cwd) > 1 ? "/" : "", value) < 0)
         return conf_refuse(error, "out of memory");
     snprintf(f->name[key], LIMIT_NAME, "%s", name);
+    f->source[key] = *source;
     return 0;
 }
 
@@ -178,35 +183,75 @@ static int read_value(const char *name, bool is_secret, char **args, struct valu
     return used;
 }
 
-/* Take the flag in args[0] with its value. Returns the number of arguments used, or -ERR_INVAL. */
-static int take_flag(struct conf_flags *f, const char *name, char **args, char error[CONF_ERROR])
+/* Check a value for a slot that is no key. Returns NULL, or what is wrong. */
+static const char *other_fault(const struct conf_flags *f, int slot, const char *name,
+                               const struct value *v)
 {
-    int key = find_key(name);
+    if (v->words > 1)
+        return "it takes one value";
+    if (slot == CONF_FLAGS_DAEMONIZE && conf_parse_bool(v->text) < 0)
+        return "it takes yes or no";
+    if (slot == CONF_FLAGS_INCLUDE && f->value[slot] != NULL)
+        return "give it once, and include the other files in that file";
+    if (slot == CONF_FLAGS_INCLUDE && !strpbrk(v->text, "*?[") && access(v->text, R_OK) != 0)
+        return strerror(errno);
+    return slot >= CONF_FLAGS_MAXMEMORY
+               ? data_config_parse(&(struct data_config){0}, data_config_find(slice_str(name)),
+                                   slice_str(v->text))
+               : NULL;
+}
+
+/* Take the flag in args[0] with its value, and set *used to the number of arguments. Returns like conf_redis_flag(), but 0 for a key. */
+static int take_flag(struct conf_flags *f, const char *name, char **args,
+                     const struct conf_source *source, int *used, char error[CONF_ERROR])
+{
+    int key = find_key(name), other = amount_find_word(CONF_FLAGS_OTHER_NAMES, name, strlen(name));
     bool is_secret = key >= 0 ? conf_key_is_secret((unsigned)key)
                               : amount_find_word("masterauth|primaryauth", name, strlen(name)) >= 0;
     struct value v = {0};
-    int used = read_value(name, is_secret, args, &v, error);
 
-    if (used < 0)
-        return used;
-    int redis = amount_find_word(CONF_FLAGS_REDIS_NAMES, name, strlen(name));
+    if ((*used = read_value(name, is_secret, args, &v, error)) < 0)
+        return -ERR_INVAL;
+    if (other >= 0) {
+        const char *fault = other_fault(f, CONF_KEYS + other, name, &v);
 
-    if (redis >= 0)
-        memcpy(f->redis[redis], v.text, v.len + 1);
-    if (strcmp(name, "daemonize") == 0) {
-        f->daemonize = conf_parse_bool(v.text) == 1;
-        return conf_parse_bool(v.text) < 0 ? conf_refuse(error, "--%s takes yes or no", name)
-                                           : used;
+        if (fault != NULL)
+            return conf_refuse(error, "--%s: %s", name, fault);
+        int rc = store(f, CONF_KEYS + other, name, v.text, source, error);
+
+        /* The first ones only tell which files Redis would load. */
+        if (rc != 0 || CONF_KEYS + other > CONF_FLAGS_APPENDONLY)
+            return rc;
     }
-    if (strcmp(name, "logfile") == 0 || strcmp(name, "pidfile") == 0) {
-        memcpy(strcmp(name, "logfile") == 0 ? f->logfile : f->pidfile, v.text, v.len + 1);
-        return v.words > 1 ? conf_refuse(error, "--%s takes one value", name) : used;
-    }
-    if (conf_redis_knows(name) && (key = conf_redis_flag(name, v.text, v.words, error)) < 0)
-        return key == -ERR_NOTFOUND ? used : key;
+    if (conf_redis_knows(name) && (key = conf_redis_flag(name, key, v.text, v.words, error)) < 0)
+        return key;
     if (v.words > 1 ? !has_type(key, "HOSTS|ENDPOINTS") : v.len == 0 && key == CONF_node_data_dir)
         return conf_refuse(error, "--%s takes one value", name);
-    return store(f, key, name, v.text, error) != 0 ? -ERR_INVAL : used;
+    return store(f, key, name, v.text, source, error);
+}
+
+/* Copy the name that starts the text, in lower case. Returns whether it is a setting. */
+static bool read_name(const char *text, char name[LIMIT_NAME])
+{
+    snprintf(name, LIMIT_NAME, "%.*s", (int)strcspn(text, "=" BLANKS), text);
+    for (char *at = name; *at != 0; at++)
+        *at = (char)tolower((uint8_t)*at);
+    return find_key(name) >= 0 || conf_redis_knows(name);
+}
+
+int conf_flags_take_line(struct conf_flags *f, char *line, const struct conf_source *source,
+                         char error[CONF_ERROR])
+{
+    char name[LIMIT_NAME], reason[CONF_ERROR];
+
+    /* The line may be a password in the wrong place. */
+    if (!read_name(line, name))
+        return conf_refuse(error, "%sunknown directive", source->place);
+    int rc = take_flag(f, name, (char *[]){line, NULL}, source, &(int){0}, reason);
+
+    return rc == -ERR_INVAL
+               ? conf_refuse(error, "%s%s", source->place, reason + strspn(reason, "-"))
+               : rc;
 }
 
 int conf_flags_take(struct conf_flags *f, int *argc, char **argv, const struct option *own,
@@ -215,22 +260,21 @@ int conf_flags_take(struct conf_flags *f, int *argc, char **argv, const struct o
     int kept = 1;
 
     for (int i = 1; i < *argc;) {
-        char name[LIMIT_NAME] = "";
-
-        if (strncmp(argv[i], "--", 2) == 0)
-            snprintf(name, sizeof name, "%.*s", (int)strcspn(argv[i] + 2, "=" BLANKS), argv[i] + 2);
-        for (char *at = name; *at != 0; at++)
-            *at = (char)tolower((uint8_t)*at);
-        bool known = find_key(name) >= 0 || conf_redis_knows(name);
+        char name[LIMIT_NAME];
+        bool known = read_name(strncmp(argv[i], "--", 2) == 0 ? argv[i] + 2 : "", name);
+        int used = 0;
 
         if (is_own(name, own, !known)) {
             argv[kept++] = argv[i++];
             continue;
         }
-        int used = known ? take_flag(f, name, argv + i, error) : refuse_unknown(name, own, error);
+        int rc = known ? take_flag(f, name, argv + i, &(struct conf_source){0}, &used, error)
+                       : refuse_unknown(name, own, error);
 
-        if (used < 0)
-            return used;
+        if (rc == -ERR_INVAL)
+            return rc;
+        if (rc != 0)
+            log_notice("--%s has no effect: %s", name, error);
         i += used;
         f->count++;
     }
@@ -277,10 +321,28 @@ int conf_flags_apply(const struct conf_flags *f, struct conf *c, char error[CONF
 
         conf_value_set(c, other, "", reason);
         if (conf_value_set(c, i, f->value[i], reason) != 0)
-            return conf_refuse(error, "--%s: %s", f->name[i], reason);
-        c->line[i] = CONF_LINE_FLAG;
+            return conf_refuse(error, "%s%s: %s",
+                               f->source[i].line != 0 ? f->source[i].place : "--", f->name[i],
+                               reason);
+        c->line[i] = f->source[i].line ?: CONF_LINE_FLAG;
     }
     if (c->flags_only)
         imply_defaults(f, c);
     return 0;
+}
+
+void conf_flags_declare(const struct conf_flags *f, struct conf *c)
+{
+    for (unsigned i = CONF_FLAGS_MAXMEMORY; i < CONF_FLAGS_SLOTS; i++) {
+        enum data_config_key key = data_config_find(slice_str(f->name[i]));
+
+        if (f->value[i] != NULL && conf_database_fault(c, 0) != NULL) {
+            log_notice("--%s has no effect: use CONFIG SET once in each database that is a cache, "
+                       "a [database N] section, or --profile redis",
+                       f->name[i]);
+        } else if (f->value[i] != NULL) {
+            data_config_parse(&c->database[0].config, key, slice_str(f->value[i]));
+            c->database[0].keys |= 1u << key;
+        }
+    }
 }

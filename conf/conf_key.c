@@ -81,7 +81,8 @@ bool conf_key_is(const char *known, const char *text, size_t len)
     if (strlen(known) != len)
         return false;
     for (size_t i = 0; i < len; i++)
-        if (known[i] != (text[i] == '-' ? '_' : tolower((unsigned char)text[i])))
+        if ((known[i] == '-' ? '_' : known[i]) !=
+            (text[i] == '-' ? '_' : tolower((unsigned char)text[i])))
             return false;
     return true;
 }

@@ -2,11 +2,11 @@
 #include "conf/conf_redis.h"
 
 #include "base/err.h"
-#include "base/log.h"
 #include "conf/text.h"
 #include "conf/value.h"
 
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <regex.h>
 #include <stdlib.h>
 #include <string.h>
@@ -28,12 +28,13 @@ enum form {
     FSYNC,
     TLS_PORT,
     PASSWORD,
-    AT_RUN_TIME, /* CONFIG SET takes it */
-    NO_KEY
+    NO_KEY,
+    DATABASE, /* a setting of database 0 */
+    REFUSED   /* it would be unsafe to ignore, unless its syntax below matches */
 };
 
 static const struct rule {
-    const char *names;
+    const char *names; /* with wildcards; the first rule that matches counts */
     enum form form;
     unsigned key;
     const char *remark;
@@ -68,19 +69,19 @@ static const struct rule {
     {"tracking-table-max-keys", AS_IS, CONF_limits_tracking_table_max_keys, NULL},
     {"stream-node-max-entries", AS_IS, CONF_limits_stream_node_max_entries, NULL},
     {"hll-sparse-max-bytes", AS_IS, CONF_limits_hll_sparse_max, NULL},
-    {"maxmemory|maxmemory-policy", AT_RUN_TIME, 0, "once in each database that is a cache"},
-    {"slowlog-log-slower-than|slowlog-max-len|latency-monitor-threshold", AT_RUN_TIME, 0,
-     "after each start"},
+    {"maxmemory|maxmemory-policy", DATABASE, 0, NULL},
+    {"slowlog-log-slower-than|slowlog-max-len|latency-monitor-threshold", NO_KEY, 0,
+     "use CONFIG SET after each start"},
     {"dir", NO_KEY, 0,
      "[node] data_dir needs a directory of its own, and the systemd unit provides one"},
     {"appendonly", NO_KEY, 0,
      "every write is logged; [storage] durability says when the log is synced"},
     {"save|dbfilename", NO_KEY, 0, "use clockwise backup, and clockwise import for Redis's data"},
-    {"replicaof|slaveof|cluster-enabled", NO_KEY, 0, "list the nodes in [cluster] seeds"},
+    {"replicaof|slaveof|cluster-enabled", REFUSED, 0, "list the nodes in [cluster] seeds"},
     {"masterauth|primaryauth", NO_KEY, 0, "nodes share [cluster] secret_file"},
-    {"sentinel", NO_KEY, 0, "see [node] sentinel_port and [cluster] sentinel_names"},
-    {"user", NO_KEY, 0, "move these lines into the file that [security] aclfile names"},
-    {"rename-command", NO_KEY, 0,
+    {"sentinel", REFUSED, 0, "see [node] sentinel_port and [cluster] sentinel_names"},
+    {"user", REFUSED, 0, "move these lines into the file that [security] aclfile names"},
+    {"rename-command", REFUSED, 0,
      "deny the command with an ACL rule, or set [security] allow_flush = no"},
     {"client-output-buffer-limit", NO_KEY, 0,
      "[limits] client_output is one limit for all clients"},
@@ -89,13 +90,40 @@ static const struct rule {
     {"io-threads", NO_KEY, 0, "[node] workers uses every CPU by default"},
     {"logfile", NO_KEY, 0, "the node logs to standard error"},
     {"include", NO_KEY, 0, "that file was not read; check it in the same way"},
-    {"loadmodule", NO_KEY, 0, "Clockwise has no modules"},
+    {"loadmodule", REFUSED, 0, "Clockwise has no modules"},
+    {"acl-pubsub-default", REFUSED, 0, "give the users allchannels in their ACL rules"},
+    {"min-replicas-to-write|min-slaves-to-write", REFUSED, 0,
+     "a write needs a majority of its replicas; see [cluster] n"},
+    {"unixsocketgroup", REFUSED, 0, "put the socket into a folder with the set-group-ID bit"},
+    {"bind-source-addr", REFUSED, 0, "see [node] bind and announce"},
+    {"tls-session-cach*|tls-auto-reload-interval", NO_KEY, 0, NULL},
+    {"tls-*", REFUSED, 0, "see the tls keys of [security]"},
     {"activedefrag|activerehashing|appenddirname|appendfilename|daemonize|hz|masteruser|pidfile|"
      "primaryuser|protected-mode|rdbchecksum|rdbcompression|supervised|tcp-backlog|"
      "always-show-logo|aof-use-rdb-preamble|enable-debug-command|enable-module-command|"
      "enable-protected-configs|ignore-warnings|maxmemory-samples|set-proc-title|"
      "repl-diskless-sync|repl-diskless-sync-delay|lazyfree-lazy-eviction|lazyfree-lazy-expire|"
      "stop-writes-on-bgsave-error|syslog-enabled|syslog-facility|syslog-ident",
+     NO_KEY, 0, NULL},
+    {"*-max-listpack-*|*-max-ziplist-*|*[-_]cpulist|active-defrag-*|active-expire-effort|aof-*|"
+     "auto-aof-rewrite-*|availability-zone|cluster-allow-*|cluster-announce-*port|"
+     "cluster-announce-client-*|cluster-announce-human-nodename|cluster-*-timeout|"
+     "cluster-blacklist-ttl|cluster-compatibility-*|cluster-config-*|cluster-"
+     "link-*|"
+     "cluster-migration-barrier|cluster-port|cluster-preferred-*|cluster-replica-*|"
+     "cluster-require-full-coverage|cluster-slave-*|cluster-slot-*|commandlog-*|crash-*-enabled|"
+     "disable-thp|dual-channel-*|dynamic-hz|events-per-io-thread|extended-redis-compatibility|hash-"
+     "seed|"
+     "hide-user-data-from-log|import-mode|io-threads-*|jemalloc-bg-thread|latency-tracking*|"
+     "lazyfree-*|lfu-*|list-compress-depth|locale-collate|log-*format|max-new-*-per-cycle|"
+     "maxmemory-clients|maxmemory-eviction-tenacity|min-*-max-lag|mptcp|no-appendfsync-on-rewrite|"
+     "oom-score-adj*|prefetch-batch-max-size|proc-title-template|propagation-error-behavior|"
+     "proto-max-bulk-len|rdb-*|rdma-*|repl-*|replica-announce*|replica-full-sync-*|replica-ignore-*"
+     "|"
+     "replica-lazy-flush|replica-priority|replica-read-only|replica-serve-stale-data|"
+     "sanitize-dump-payload|set-max-intset-entries|shutdown-on-sig*|slave-*|slot-migration-*|"
+     "gopher-enabled|key-memory-histograms|lookahead|lua-enable-*-api|socket-mark-id|stream-idmp-*|"
+     "stream-node-max-bytes",
      NO_KEY, 0, NULL},
 };
 
@@ -118,16 +146,21 @@ static const struct syntax {
     {"enable-debug-command|enable-module-command|enable-protected-configs", "^(yes|no|local)$",
      "yes, no or local"},
     {"supervised", "^(no|auto|systemd|upstart)$", "no, auto, systemd or upstart"},
-    {"maxmemory", "^" SIZE_PATTERN "$", "a size, such as 100mb"},
-    {"maxmemory-policy", "^(noeviction|volatile-ttl|(allkeys|volatile)-(lr[um]|lfu|random))$",
-     "a policy, such as allkeys-lru"},
+    {"latency-tracking-info-percentiles|oom-score-adj-values", "^[-0-9. ]*$", "numbers"},
+    {"shutdown-on-sigint|shutdown-on-sigterm", "^( *(default|(no)?save|now|force|safe|failover))+$",
+     "options of SHUTDOWN"},
+    {"ignore-warnings", "^( *[a-z0-9]+(-[a-z0-9]+)+)*$", "names of warnings"},
     {"save", "^( *[0-9]+ +[0-9]+)* *$", "pairs of numbers"},
     {"client-output-buffer-limit",
      "^( *(normal|replica|slave|pubsub)( +" SIZE_PATTERN "){2} +[0-9]+)+$",
      "a class of clients and three limits"},
     {"replicaof|slaveof", "^no one$", NULL},
     {"cluster-enabled", "^no$", NULL},
-    {"tls-port", "^0$", NULL},
+    {"tls-port|min-replicas-to-write|min-slaves-to-write", "^0$", NULL},
+    {"acl-pubsub-default", "^resetchannels$", NULL},
+    {"bind-source-addr|unixsocketgroup", "^$", NULL},
+    /* CONFIG REWRITE adds this line, which restricts nothing. */
+    {"user", "^default on( nopass| sanitize-payload| alldbs| [~&][*])+ [+]@all$", NULL},
 };
 
 struct directive {
@@ -146,9 +179,17 @@ struct translation {
 
 static const struct rule *find_rule(const char *name)
 {
-    for (size_t i = 0; i < sizeof rules / sizeof *rules; i++)
-        if (amount_find_word(rules[i].names, name, strlen(name)) >= 0)
-            return &rules[i];
+    for (size_t i = 0; i < sizeof rules / sizeof *rules; i++) {
+        const char *at = rules[i].names;
+
+        for (size_t len; (len = strcspn(at, "|")) > 0; at += len + (at[len] != 0)) {
+            char pattern[NAME_BYTES];
+
+            snprintf(pattern, sizeof pattern, "%.*s", (int)len, at);
+            if (fnmatch(pattern, name, FNM_CASEFOLD) == 0)
+                return &rules[i];
+        }
+    }
     return NULL;
 }
 
@@ -281,7 +322,7 @@ static void translate(struct translation *t)
     for (struct directive *d = t->directives; d < t->directives + t->count; d++) {
         char value[VALUE_BYTES] = "", reason[CONF_ERROR];
 
-        if (d->rule != NULL && d->rule->form < AT_RUN_TIME)
+        if (d->rule != NULL && d->rule->form < NO_KEY)
             convert(t, d, value);
         if (d->rule == NULL || value[0] == 0)
             continue;
@@ -305,6 +346,13 @@ static void print_keys(const struct translation *t, FILE *out)
         section = key->section;
         fprintf(out, "%s = %s\n", key->key, t->values[i]);
     }
+    for (const struct directive *d = t->directives; d < t->directives + t->count; d++) {
+        if (d->rule == NULL || d->rule->form != DATABASE)
+            continue;
+        fprintf(out, "%s%s = %s\n", *section != 0 ? "\n[database 0]\n" : "", d->name,
+                is_word(d->value) ? d->value : "VALUE");
+        section = "";
+    }
     fputc('\n', out);
 }
 
@@ -315,9 +363,6 @@ static void print_remark(const struct directive *d, FILE *out)
     if (d->unfit)
         fprintf(out, "# %s: [%s] %s does not take this value; see configuration.md\n", d->name,
                 key->section, key->key);
-    else if (d->rule->form == AT_RUN_TIME)
-        fprintf(out, "# %s: send CONFIG SET %s %s %s\n", d->name, d->name,
-                is_word(d->value) ? d->value : "VALUE", d->rule->remark);
     else if (d->rule->remark != NULL)
         fprintf(out, "# %s: %s\n", d->name, d->rule->remark);
 }
@@ -341,7 +386,18 @@ static void print_others(const struct translation *t, FILE *out)
         fprintf(out, "# Lines that were not understood, and may hold a secret: %u\n", t->skipped);
 }
 
-bool conf_redis_advise(const char *path, FILE *out)
+bool conf_redis_has_format(const char *text)
+{
+    struct translation *t = calloc(1, sizeof *t);
+    char *copy = strdup(text);
+    bool is_redis = t != NULL && copy != NULL && read_lines(t, copy);
+
+    free(copy);
+    free(t);
+    return is_redis;
+}
+
+bool conf_redis_advise(const char *path, const char *error, FILE *out)
 {
     /* The caller has read the file once, so a named pipe has no writer any more. */
     int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
@@ -356,9 +412,9 @@ bool conf_redis_advise(const char *path, FILE *out)
     if (is_redis) {
         translate(t);
         fprintf(out,
-                "%s: this file has the format of Redis or Valkey. Give Clockwise a file with these "
-                "lines instead:\n",
-                path);
+                "%s%sThe file has the format of Redis or Valkey. In Clockwise's own, it has these "
+                "lines:\n",
+                error ?: "", error != NULL ? ". " : "");
         print_keys(t, out);
         for (unsigned i = 0; i < t->count; i++)
             if (t->directives[i].rule != NULL)
@@ -379,7 +435,8 @@ bool conf_redis_knows(const char *name)
 void conf_redis_offer_names(struct conf_nearest *nearest)
 {
     for (size_t i = 0; i < sizeof rules / sizeof *rules; i++)
-        conf_nearest_offer(nearest, rules[i].names);
+        if (strchr(rules[i].names, '*') == NULL)
+            conf_nearest_offer(nearest, rules[i].names);
 }
 
 static const struct syntax *find_syntax(const char *name)
@@ -402,14 +459,12 @@ static bool matches(const struct syntax *syntax, const char *value)
     return matched;
 }
 
-int conf_redis_flag(const char *name, char value[CONF_VALUE], unsigned words,
+int conf_redis_flag(const char *name, int key, char value[CONF_VALUE], unsigned words,
                     char error[CONF_ERROR])
 {
     /* These get other advice in a redis.conf, which comes from a server in production. */
     static const int keys[] = {CONF_node_data_dir, CONF_security_requirepass,
                                CONF_security_protected_mode};
-    static const char refused[] = "replicaof|slaveof|cluster-enabled|tls-port|sentinel|"
-                                  "user|rename-command|include|loadmodule";
     int found = amount_find_word("dir|requirepass|protected-mode", name, strlen(name));
     const struct rule *rule = find_rule(name);
     const struct syntax *syntax = find_syntax(name);
@@ -418,7 +473,9 @@ int conf_redis_flag(const char *name, char value[CONF_VALUE], unsigned words,
 
     if (found >= 0)
         return keys[found];
-    if (amount_find_word(refused, name, strlen(name)) >= 0 &&
+    if (key >= 0 && rule->form >= NO_KEY) /* a wildcard has matched a name of ours */
+        return key;
+    if ((rule->form == REFUSED || rule->form == TLS_PORT) &&
         (syntax == NULL || !matches(syntax, value)))
         return conf_refuse(error, "--%s is not supported: %s", name, rule->remark);
     if (rule->form < FSYNC || (rule->form == FSYNC && strcasecmp(value, "always") == 0)) {
@@ -431,7 +488,6 @@ int conf_redis_flag(const char *name, char value[CONF_VALUE], unsigned words,
     if (syntax != NULL ? !matches(syntax, value) : words > 1)
         return conf_refuse(error, "--%s takes %s", name,
                            syntax != NULL ? syntax->description : "one value");
-    log_notice("--%s has no effect: %s%s", name, rule->form == AT_RUN_TIME ? "use CONFIG SET " : "",
-               rule->remark ?: otherwise);
+    snprintf(error, CONF_ERROR, "%s", rule->remark ?: otherwise);
     return -ERR_NOTFOUND;
 }

@@ -81,6 +81,13 @@ const char *conf_text_read(int fd, size_t limit, struct buf *out)
     return buf_append(out, "", 1) == 0 ? fault : "out of memory";
 }
 
+char conf_text_line_end(const char *text)
+{
+    const char *lf = strchr(text, '\n');
+
+    return strchr(text, '\r') != NULL && (lf == NULL || lf[strspn(lf, "\r\n")] == 0) ? '\r' : '\n';
+}
+
 char *conf_text_trim(char *text)
 {
     size_t len = strlen(text);

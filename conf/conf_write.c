@@ -46,6 +46,16 @@ static int print_all(const struct conf *loaded, bool masked, struct buf *out)
         if (rc == 0 && p->relaxed != c->cluster.relaxed)
             rc = buf_printf(out, "relaxed = %s\n", p->relaxed ? "yes" : "no");
     }
+    for (uint32_t i = 0; i < LIMIT_DATABASES && rc == 0; i++) {
+        const struct conf_database *d = &c->database[i];
+
+        if (d->keys != 0)
+            rc = buf_printf(out, "\n[database %u]\n", i);
+        for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS && rc == 0; key++)
+            if (d->keys >> key & 1)
+                rc = buf_printf(out, "%s = %s\n", data_config_name(key),
+                                data_config_format(&d->config, key, value));
+    }
     return rc;
 }
 
@@ -121,6 +131,12 @@ int conf_take_reloadable(struct conf *current, const struct conf *fresh,
         memcpy(merged.prefix, fresh->prefix, sizeof merged.prefix);
         taken++;
     }
+    for (uint32_t i = 0; i < LIMIT_DATABASES; i++) {
+        if (fresh->database[i].keys != 0 && conf_database_fault(&merged, i) != NULL)
+            return conf_refuse(error, "[database %u]: %s", i, conf_database_fault(&merged, i));
+        taken += memcmp(&merged.database[i], &fresh->database[i], sizeof *merged.database) != 0;
+    }
+    memcpy(merged.database, fresh->database, sizeof merged.database);
     /* Both were sound; a mixture of them need not be (r of one, n of the other). */
     if (conf_check(&merged, &blame, reason) != 0) {
         snprintf(error, CONF_ERROR,

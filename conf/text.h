@@ -12,6 +12,10 @@ enum conf_text { CONF_TEXT_SECRET, CONF_TEXT_PATH, CONF_TEXT_PREFIX };
  * Returns NULL, or why it cannot be used. The caller frees out in both cases. Blocks. */
 const char *conf_text_read(int fd, size_t limit, struct buf *out);
 
+/* The character that ends a line. CR does so only in a file without LF (but for one at its end). Elsewhere it is part of the
+ * line, so a comment or a password that contains one keeps its meaning. */
+char conf_text_line_end(const char *text);
+
 /* Cut ASCII white space from both ends, in place. */
 char *conf_text_trim(char *text);
 

@@ -56,6 +56,9 @@ int conf_resolve(struct conf *c, unsigned *blame, char reason[CONF_ERROR]);
 /* The checks that concern more than one key. 0 or -ERR_INVAL; *blame is then the key at fault. */
 int conf_check(const struct conf *c, unsigned *blame, char reason[CONF_ERROR]);
 
+/* Why this database can have no section, or NULL. */
+const char *conf_database_fault(const struct conf *c, uint32_t database);
+
 /* Is this numeric address one of the loopback, one that stands for all, one that no host has? */
 bool conf_address_loopback(const char *address);
 bool conf_address_wildcard(const char *address);

@@ -12,6 +12,8 @@
 
 /* The first version in which every member says which partitions it stores, before tombstones are purged. */
 #define PROTOCOL_CENSUS 10
+/* Nodes compare their [database N] sections, and each remembers its own in a file. */
+#define PROTOCOL_DECLARED 10
 /* The first version in which a tool can close a database on all nodes. */
 #define PROTOCOL_GATES 10
 /* The first version in which a ring records whether a member that has left has handed off its data. */

@@ -312,7 +312,9 @@ static void on_notify(void *arg, uint32_t events)
             break;
         int rc = msg_codec_decode_control(slice_of(bytes, (size_t)n), &c);
 
-        if (rc == 0)
+        if (rc == 0 && c.kind == CONTROL_DECLARED)
+            rc = settings_take_declared(g, &c.u.DECLARED);
+        else if (rc == 0)
             rc = c.kind == CONTROL_SHARDS ? shards_report(g, &c.u.SHARDS) : take_verdict(g, &c);
         if (rc != 0)
             counter_add(g->counters, CTR_gossip_bad, 1);

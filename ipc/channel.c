@@ -14,6 +14,12 @@
 #define CHANNEL_BYTES  512 /* no message of this channel needs as many */
 #define CHANNEL_BUFFER (1 << 20)
 
+/* Room for one descriptor beside a message. */
+union rights {
+    struct cmsghdr head;
+    char bytes[CMSG_SPACE(sizeof(int))];
+};
+
 /* Who may send a message of this kind over a channel: a set of enum channel_sender. */
 static unsigned senders_of(enum control_kind kind)
 {
@@ -24,6 +30,7 @@ static unsigned senders_of(enum control_kind kind)
     case CONTROL_PONG:
     case CONTROL_RELOADED:
     case CONTROL_HANDED_OVER:
+    case CONTROL_SHUTDOWN:
         return FROM_CHILD;
     case CONTROL_PING:
     case CONTROL_RELOAD:
@@ -70,9 +77,19 @@ int channel_send(int fd, const struct channel_msg *msg)
     if (msg->kind == CONTROL_WORKER_DOWN)
         m.u.WORKER_DOWN.index = msg->index;
     int rc = msg_codec_encode_control(&m, &out) != 0 ? -ERR_AGAIN : 0;
+    union rights rights = {.bytes = {0}};
+    struct msghdr packet = {.msg_iov = &(struct iovec){buf_head(&out), buf_len(&out)},
+                            .msg_iovlen = 1};
 
     ASSERT(buf_len(&out) <= CHANNEL_BYTES);
-    if (rc == 0 && send(fd, buf_head(&out), buf_len(&out), MSG_DONTWAIT | MSG_NOSIGNAL) < 0)
+    if (msg->kind == CONTROL_SHUTDOWN) {
+        rights.head = (struct cmsghdr){
+            .cmsg_len = CMSG_LEN(sizeof(int)), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
+        memcpy(CMSG_DATA(&rights.head), &msg->socket, sizeof(int));
+        packet.msg_control = &rights;
+        packet.msg_controllen = sizeof rights;
+    }
+    if (rc == 0 && sendmsg(fd, &packet, MSG_DONTWAIT | MSG_NOSIGNAL) < 0)
         rc = errno == EAGAIN || errno == ENOBUFS || errno == EINTR ? -ERR_AGAIN : -ERR_CLOSED;
     buf_free(&out);
     return rc;
@@ -91,7 +108,12 @@ int channel_receive(int fd, enum channel_sender sender, struct channel_msg *out)
 {
     uint8_t in[CHANNEL_BYTES];
     struct control m;
-    ssize_t n = recv(fd, in, sizeof in, MSG_DONTWAIT | MSG_TRUNC);
+    union rights rights;
+    struct msghdr packet = {.msg_iov = &(struct iovec){in, sizeof in},
+                            .msg_iovlen = 1,
+                            .msg_control = &rights,
+                            .msg_controllen = sizeof rights};
+    ssize_t n = recvmsg(fd, &packet, MSG_DONTWAIT | MSG_TRUNC | MSG_CMSG_CLOEXEC);
 
     if (n < 0 && (errno == EAGAIN || errno == EINTR))
         return 0;
@@ -102,6 +124,10 @@ int channel_receive(int fd, enum channel_sender sender, struct channel_msg *out)
         return -ERR_FORMAT;
     memset(out, 0, sizeof *out);
     out->kind = m.kind;
+    if (m.kind == CONTROL_SHUTDOWN)
+        memcpy(&out->socket,
+               packet.msg_controllen > 0 ? (void *)CMSG_DATA(&rights.head) : &(int){-1},
+               sizeof(int));
     if (m.kind == CONTROL_STATUS)
         copy_text(out->text, m.u.STATUS.text);
     if (m.kind == CONTROL_PING)

@@ -19,6 +19,7 @@ struct channel_msg {
     uint32_t index;          /* WORKER_UP, WORKER_DOWN */
     uint64_t incarnation;    /* WORKER_UP */
     uint64_t token;          /* PING, PONG, RELOAD, RELOADED */
+    int socket;              /* SHUTDOWN: the receiver gets a copy, or -1, and owns it */
     char text[CHANNEL_TEXT]; /* STATUS, RELOADED */
 };
 

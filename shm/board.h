@@ -12,6 +12,7 @@
  *   pause            a worker that learns of a pause of the cluster, nothing: each worker confirms a pause itself
  *                    or of its end (workers/worker_pause.c)
  *   pause_inquiry    worker 0 (enum board_inquiry)                  writes that wait a little longer
+ *   declared         worker 0 (workers/worker_declared.c)           clients that wait a little longer
  *   copies           each copy adds its bytes, and antientropyd     a step at the last rate
  *                    sets the rate (base/copy_throttle.h)
  *   bells[c].from    a producer sets its bit after its ring's tail; one look at an empty ring
@@ -59,6 +60,7 @@ struct board {
     _Atomic uint64_t slow_serial;
     _Atomic uint64_t pause; /* twice its end in clock_mono_us(), plus 1 if reads wait too */
     _Atomic uint64_t pause_inquiry;
+    _Atomic uint64_t declared; /* each [database N] section has been tried once */
     struct copy_budget copies __attribute__((aligned(64)));
     struct board_bell bells[LIMIT_WORKERS];
     struct buffer_row buffers[LIMIT_WORKERS];

@@ -74,7 +74,8 @@ struct node_view {
     char reload_error[NODE_SEG_ERROR]; /* why the last reload failed; empty: it did not */
     int32_t supervisor_pid;
     uint32_t child_count;
-    uint64_t started_ms;         /* wall time */
+    uint64_t started_ms; /* wall time */
+    uint64_t is_new;     /* data_dir had no ring and no linearizable database at this start */
     uint64_t clients_tls_ends_s; /* when handshakes with clients begin to fail; 0: never */
     struct node_certificate certificates[NODE_CERTIFICATES];
     struct node_child children[NODE_SEG_CHILDREN];

@@ -10,6 +10,7 @@
 #include "conf/conf_flags.h"
 #include "conf/conf_redis.h"
 #include "conf/conf_sizing.h"
+#include "conf/value.h"
 #include "ipc/tls.h"
 #include "store/format.h"
 #include "store/fs/file.h"
@@ -54,19 +55,20 @@
 
 static struct node node;
 static struct conf_flags flags;
-static bool moved;         /* --moved */
-static bool reset_if_left; /* --reset-if-left */
-static bool ignore_redis;  /* --ignore-redis-files */
+static char pidfile[CONF_VALUE]; /* as at the start; empty: none */
+static bool moved;               /* --moved */
+static bool reset_if_left;       /* --reset-if-left */
+static bool ignore_redis;        /* --ignore-redis-files */
 
 static _Noreturn void usage(int status)
 {
     fprintf(status == 0 ? stdout : stderr,
-            "Usage: clockwised [-c FILE] [-t | -T | --moved | --rolled-back] [--reset-if-left]\n"
+            "Usage: clockwised [[-c] FILE] [-t | -T | --moved | --rolled-back] [--reset-if-left]\n"
             "                  [--ignore-redis-files] [--KEY VALUE]...\n"
             "       clockwised --reload PID\n"
             "       clockwised --rescue [-c FILE] [--dir DIR]\n"
             "Run one node of a Clockwise cluster in the foreground.\n\n"
-            "  -c, --config FILE   read this configuration file\n"
+            "  -c, --config FILE   read this configuration file, or a redis.conf\n"
             "                      (default: a single node on 127.0.0.1, port 7379)\n"
             "  -t, --test          check the configuration and the files it names, and exit\n"
             "  -T, --print-config  check it, print every effective value and exit;\n"
@@ -160,6 +162,8 @@ static enum mode parse_arguments(int argc, char **argv)
             usage(2);
         }
     }
+    if (optind + 1 == argc && node.config_file == NULL)
+        node.config_file = argv[optind++];
     if (rescue) {
         if (optind != argc || mode != MODE_RUN || rolled_back || moved || reload_pid != NULL)
             usage(2);
@@ -217,8 +221,11 @@ static void reap(void)
 
 static void name_ignored(void *arg, const struct conf_key *key)
 {
-    (void)arg;
-    log_warn("[%s] %s has changed; restart the node to apply it", key->section, key->key);
+    const struct conf *fresh = arg;
+
+    /* With flags, the supervisor chooses ports and a runtime_dir. */
+    if (!fresh->flags_only || fresh->line[conf_key_find(key->section, key->key)] != 0)
+        log_warn("[%s] %s has changed; restart the node to apply it", key->section, key->key);
 }
 
 static void log_warning(const char *text)
@@ -248,9 +255,7 @@ static int adopt_config(char error[CONF_ERROR])
         auto_workers_keep(&fresh, &node.conf);
         if (conf_replica_port_is_optional(&fresh))
             fresh.node.replica_port = node.conf.node.replica_port;
-        /* Flags cannot change, but the supervisor has chosen ports and a runtime_dir. */
-        taken = conf_take_reloadable(&merged, &fresh, fresh.flags_only ? NULL : name_ignored, NULL,
-                                     error);
+        taken = conf_take_reloadable(&merged, &fresh, name_ignored, &fresh, error);
     }
     if (taken < 0)
         return taken;
@@ -330,14 +335,20 @@ static bool trusts_data_group(const struct conf *c)
     return c->node.trust_group || (c->flags_only && c->line[CONF_node_trust_group] == 0);
 }
 
-/* Scripts and test fixtures connect to a new or flag-started single node at once, and have no other node to turn to. */
-static bool holds_clients(const struct conf *c)
+static bool has_entry(const struct conf *c, const char *name)
 {
     char path[FILE_PATH];
 
-    file_path(path, "%s/" RING_FILE, c->node.data_dir);
-    return c->node.port == 0 || ((node.config_file == NULL || !file_exists(path)) &&
-                                 standalone_peers(c) == STANDALONE_ALONE);
+    file_path(path, "%s/%s", c->node.data_dir, name);
+    return file_exists(path);
+}
+
+/* Scripts and test fixtures connect to a new or flag-started single node at once, and have no other node to turn to. */
+static bool holds_clients(const struct conf *c)
+{
+    return c->node.port == 0 ||
+           ((node.config_file == NULL || c->flags_only || !has_entry(c, RING_FILE)) &&
+            standalone_peers(c) == STANDALONE_ALONE);
 }
 
 static int lock_runtime_dir(const struct conf *c, uint64_t *run_ms, char *error, size_t size)
@@ -396,6 +407,7 @@ static int prepare(const struct moved_plan *plan, bool *recover, char *error, si
         (rc = moved_start(c->node.data_dir, plan, error, size)) != 0 ||
         (rc = node_id_read_workers(c->node.data_dir, &workers, error, size)) != 0)
         return rc;
+    node.is_new = !has_entry(c, RING_FILE) && !has_entry(c, "groups");
     node.next_incarnation = (run_ms << 20) + 1;
     node.disk_cpu = cpus_of_disk("", c->node.data_dir);
     *recover = workers != 0 && workers != c->node.workers;
@@ -428,7 +440,7 @@ static int configure(enum mode mode)
 
     if (conf_load_user(&node.conf, node.config_file, &flags,
                        mode == MODE_RUN ? log_warning : print_warning, error) != 0) {
-        if (node.config_file == NULL || !conf_redis_advise(node.config_file, stderr))
+        if (node.config_file == NULL || !conf_redis_advise(node.config_file, error, stderr))
             fprintf(stderr, "%s\n", error);
         return CONF_EXIT;
     }
@@ -556,11 +568,11 @@ static void log_places(const struct conf *c)
 /* As in Redis, a failure is not fatal. ftruncate() refuses /dev/null, which must never be removed. */
 static void write_pidfile(void)
 {
-    int fd = open(flags.pidfile, O_WRONLY | O_CREAT | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, 0600);
+    int fd = open(pidfile, O_WRONLY | O_CREAT | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, 0600);
 
     if (fd < 0 || ftruncate(fd, 0) != 0 || dprintf(fd, "%d\n", (int)getpid()) < 0) {
-        log_warn("cannot write the PID file %s: %s", flags.pidfile, strerror(errno));
-        flags.pidfile[0] = 0;
+        log_warn("cannot write the PID file %s: %s", pidfile, strerror(errno));
+        pidfile[0] = 0;
     }
     if (fd >= 0)
         close(fd);
@@ -575,7 +587,7 @@ static int clean_up(int status)
     log_notice("stopped");
     close(node.runtime_lock); /* the next start may follow the removal of the PID file at once */
     close(node.data_lock);
-    unlink(flags.pidfile);
+    unlink(pidfile);
     return status;
 }
 
@@ -611,7 +623,7 @@ static void run_again(void)
     }
     if (prepare(&plan, &recover, error, sizeof error) != 0) {
         log_error("%s", error);
-        unlink(flags.pidfile);
+        unlink(pidfile);
         exit(1);
     }
     log_places(&node.conf);
@@ -638,7 +650,8 @@ int main(int argc, char **argv)
     /* Without --dir, Redis loads the files of its working directory. */
     if (status == 0 && (mode == MODE_RUN || mode == MODE_TEST))
         status = redis_files_check(&node.conf, &flags,
-                                   node.config_file == NULL && !flags.value[CONF_node_data_dir],
+                                   (node.config_file == NULL || node.conf.flags_only) &&
+                                       !flags.value[CONF_node_data_dir],
                                    ignore_redis);
     if (status != 0)
         return status;
@@ -648,6 +661,8 @@ int main(int argc, char **argv)
         return mark_rolled_back();
     if (mode == MODE_TEST) {
         check_sizing();
+        if (node.config_file != NULL && node.conf.flags_only)
+            conf_redis_advise(node.config_file, NULL, stderr);
         printf("%s: ok\n", config_name());
         return 0;
     }
@@ -666,7 +681,14 @@ int main(int argc, char **argv)
         return CONF_EXIT;
     }
     find_programs();
-    if (flags.daemonize)
+    /* As in Redis, a service of systemd stays in the foreground. */
+    bool daemonize = conf_parse_bool(conf_flags_get(&flags, CONF_FLAGS_DAEMONIZE)) == 1 &&
+                     !sd_notify_is_active();
+    char logfile[CONF_VALUE];
+
+    snprintf(logfile, sizeof logfile, "%s", conf_flags_get(&flags, CONF_FLAGS_LOGFILE));
+    snprintf(pidfile, sizeof pidfile, "%s", conf_flags_get(&flags, CONF_FLAGS_PIDFILE));
+    if (daemonize)
         spawn_daemonize();
     node.started_ms = clock_wall_ms();
     node.loop = loop_new();
@@ -679,11 +701,11 @@ int main(int argc, char **argv)
         return rc == -ERR_VERSION ? CONF_EXIT : 1;
     }
     log_places(&node.conf);
-    if (flags.pidfile[0] != 0)
+    if (pidfile[0] != 0)
         write_pidfile();
-    if (flags.daemonize && flags.logfile[0] == 0)
-        snprintf(flags.logfile, sizeof flags.logfile, "%s/clockwised.log", node.conf.node.data_dir);
-    if (flags.logfile[0] != 0 && spawn_redirect_output(flags.logfile) != 0)
+    if (daemonize && logfile[0] == 0)
+        snprintf(logfile, sizeof logfile, "%s/clockwised.log", node.conf.node.data_dir);
+    if (logfile[0] != 0 && spawn_redirect_output(logfile) != 0)
         return clean_up(1);
     reload_open(&node, adopt_config);
     run(&plan, recover);

@@ -62,6 +62,7 @@ struct node {
     int exit_status;
     bool starts_again;    /* once this stop has ended: see stages_restart() */
     bool has_run;         /* this start follows such a stop */
+    bool is_new;          /* see struct node_view */
     bool renews_replicas; /* see old_disk.h */
     uint32_t process_count;
     struct process processes[NODE_SEG_CHILDREN];

@@ -96,9 +96,9 @@ static bool has_file(const char *dir, const char *name)
 int node_id_check_foreign_files(const char *dir, char *error, size_t error_size)
 {
     static const char *const names[] = {
-        "archives", "catalog", "founded",    "founding", "gates",      "groups", "identity",
-        "in-touch", "journal", "moved",      "protocol", "quarantine", "ring",   "scrub",
-        "shards",   "starts",  "superseded", "suspects", "vnodes",     "workers"};
+        "archives", "catalog",  "declared", "founded",    "founding", "gates",      "groups",
+        "identity", "in-touch", "journal",  "moved",      "protocol", "quarantine", "ring",
+        "scrub",    "shards",   "starts",   "superseded", "suspects", "vnodes",     "workers"};
     char path[PATH_BYTES], text[STATE_FILE_TEXT];
 
     /* A node writes its lock first. A full disk may leave it empty. */

@@ -168,6 +168,11 @@ static void on_channel(void *arg, uint32_t events)
             reload_answered(p, &msg);
         if (msg.kind == CONTROL_HANDED_OVER)
             stages_handed_over(n);
+        /* The socket stays open until this process exits, so its client can then start another node at once. */
+        if (msg.kind == CONTROL_SHUTDOWN && (n->phase != NODE_STOPPING || n->starts_again))
+            stages_stop(n);
+        else if (msg.kind == CONTROL_SHUTDOWN)
+            close(msg.socket);
     }
 }
 

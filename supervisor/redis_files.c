@@ -32,15 +32,16 @@ static bool is_name(const char *name, const char *given, const char *otherwise)
 
 static enum rank rank_name(const struct conf_flags *f, const char *name)
 {
-    bool is_rdb = is_name(name, f->redis[CONF_FLAGS_DBFILENAME], "dump.rdb");
+    bool is_rdb = is_name(name, conf_flags_get(f, CONF_FLAGS_DBFILENAME), "dump.rdb");
 
-    if (!is_rdb && !is_name(name, f->redis[CONF_FLAGS_APPENDFILENAME], "appendonly.aof") &&
-        !is_name(name, f->redis[CONF_FLAGS_APPENDDIRNAME], "appendonlydir"))
+    if (!is_rdb && !is_name(name, conf_flags_get(f, CONF_FLAGS_APPENDFILENAME), "appendonly.aof") &&
+        !is_name(name, conf_flags_get(f, CONF_FLAGS_APPENDDIRNAME), "appendonlydir"))
         return RANK_OTHER_NAME;
-    return conf_parse_bool(f->redis[CONF_FLAGS_APPENDONLY]) == !is_rdb ? RANK_SELECTED : RANK_NAMED;
+    return conf_parse_bool(conf_flags_get(f, CONF_FLAGS_APPENDONLY)) == !is_rdb ? RANK_SELECTED
+                                                                                : RANK_NAMED;
 }
 
-/* A redis.conf, which the node never sees, can give a file any name. Redis's user may be the only one who can read it. */
+/* A redis.conf, which the node may never see, can give a file any name. Redis's user may be the only one who can read it. */
 static bool looks_like_redis(const char *path)
 {
     static const char *const starts[] = {"REDIS0", "VALKEY0", "*2\r\n$6\r\nSELECT\r\n", "#TS:"};

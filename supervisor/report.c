@@ -124,6 +124,7 @@ static void fill_conf(struct node *n)
              n->config_file != NULL ? n->config_file : "");
     v->supervisor_pid = (int32_t)getpid();
     v->started_ms = n->started_ms;
+    v->is_new = n->is_new;
 }
 
 static void fill(struct node *n, const char *status)

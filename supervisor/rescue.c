@@ -27,7 +27,7 @@
 
 struct search {
     const char *config_file; /* only a node that runs with this file matches; NULL: any does */
-    const struct conf_flags *flags;
+    struct conf_flags *flags;
     uint32_t matches;
     char dir[PATHS_MAX]; /* of the last match */
     struct node_view view;
@@ -165,7 +165,7 @@ static void print_advice(const struct node_view *view)
             view->name, view->address, view->port, RESCUE_MINUTES);
 }
 
-int rescue_issue(const char *config_file, const struct conf_flags *flags)
+int rescue_issue(const char *config_file, struct conf_flags *flags)
 {
     static struct search search;
     uint8_t random[RANDOM_BYTES];

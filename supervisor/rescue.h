@@ -7,6 +7,6 @@ struct conf_flags;
 
 /* Print the password on standard output, and all else on standard error. `config_file`, which may be NULL, and the flags
  * select the node. Returns the exit status. Blocks. */
-int rescue_issue(const char *config_file, const struct conf_flags *flags);
+int rescue_issue(const char *config_file, struct conf_flags *flags);
 
 #endif

@@ -136,6 +136,7 @@ static bool on_reload(void *arg, char why[CHILD_WHY])
     link_set_set_secrets(w->links, w->conf.cluster.secret, w->conf.cluster.secret_alternate);
     worker_apply_conf(w);
     worker_config_reloaded(w, &before);
+    worker_declared_wake();
     return good;
 }
 
@@ -352,6 +353,7 @@ static void open_segments(struct worker *w)
         give_up("cannot read node.seg", rc, w->node.segment.why);
     w->node_id = view->id;
     w->node_started_ms = view->started_ms;
+    w->node_is_new = view->is_new;
     free(view);
     repair_seg_attach(&w->repairs, dir); /* likewise */
     ring_seg_attach(&w->ring, dir);      /* gossipd may come later: looked for once a second */
@@ -483,6 +485,14 @@ static int engine_admin(void *arg, uint64_t token, struct slice request)
     return admin_ask(w->admin, token, request);
 }
 
+static int engine_shut_down(void *arg, int socket)
+{
+    const struct worker *w = arg;
+
+    return channel_send(w->child.channel,
+                        &(struct channel_msg){.kind = CONTROL_SHUTDOWN, .socket = socket});
+}
+
 static void on_admin_answer(void *arg, uint64_t token, int rc, struct slice answer)
 {
     struct worker *w = arg;
@@ -536,6 +546,7 @@ static void open_clients(struct worker *w)
     w->engine.publish_clients = worker_info_publish_clients;
     w->engine.readiness = worker_readiness;
     w->engine.admin = engine_admin;
+    w->engine.shut_down = engine_shut_down;
     w->engine.config = worker_info_config;
     w->engine.config_set = worker_config_set;
     w->engine.compact = worker_compact;
@@ -673,6 +684,8 @@ int main(int argc, char **argv)
         give_up("cannot create the socket for antientropyd", rc, w->conf.node.runtime_dir);
     open_clients(w);
     worker_pubsub_open(w);
+    if ((rc = worker_declared_open(w)) != 0)
+        give_up("cannot start", rc, NULL);
     worker_turn_measure(w);
     child_attach(&w->child, w->loop, &child_ops, w);
     child_status(&w->child, "waiting for the ring");
@@ -682,6 +695,7 @@ int main(int argc, char **argv)
     child_ready(&w->child);
     worker_cold_run_loop(w);
 
+    worker_declared_close();
     worker_acl_close(w);
     repair_host_close(w->repair);
     ask_close(w);

@@ -37,6 +37,7 @@ struct worker {
     struct node_seg node;      /* the supervisor's: pid and start for INFO */
     struct node_id node_id;
     uint64_t node_started_ms;                 /* wall time */
+    bool node_is_new;                         /* see struct node_view */
     struct worker_seg sibling[LIMIT_WORKERS]; /* other workers' segments, for INFO */
     bool sibling_restarts[LIMIT_WORKERS];     /* it has ended, and its successor is not known yet */
 
@@ -166,6 +167,13 @@ bool worker_pause_receive(struct worker *w, uint16_t member, uint16_t worker, co
 enum engine_readiness worker_readiness(void *arg, uint32_t database);
 /* Hold back the clients of a single node until it can write. Call it once, with the worker. */
 void worker_readiness_await(void *arg);
+
+/* worker_declared.c: worker 0 stores the [database N] sections in the databases. Open it after the clients; that reads a file.
+ * Wake it after a reload, and with each ring view. The last function tells any worker whether a section has yet to be tried. */
+int worker_declared_open(struct worker *w);
+void worker_declared_wake(void);
+void worker_declared_close(void);
+bool worker_declared_is_pending(const struct worker *w);
 
 /* worker_buffers.c: the limits of the write buffers. The first needs the board, and the second runs every 100 ms. */
 void worker_buffers_open(struct worker *w);

@@ -59,6 +59,7 @@ void worker_readiness_await(void *arg)
     bool holds =
         readiness.generation != 0 ? readiness.view.opening_alone : w->conf.cluster.seeds.count == 0;
 
+    holds |= w->engine.opening && worker_declared_is_pending(w);
     holds &= ring_node_count(&w->view) <= 1 && !w->draining &&
              now_us < w->started_us + w->conf.node.ready_timeout_ms * 1000ull;
     for (uint16_t i = 0; i < w->workers; i++)

@@ -176,6 +176,7 @@ bool worker_turn_ring(struct worker *w)
         vnode_host_open_all(w);
     catalog_host_view(w);
     handoff_host_view(w);
+    worker_declared_wake();
     if (first)
         worker_pause_start(w);
     worker_seg_count(&w->seg, CTR_ring_changes, 1);

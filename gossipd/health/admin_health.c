@@ -428,9 +428,9 @@ static void add_warning(void *arg, enum warning_kind kind, const char *text)
 {
     struct health *h = arg;
 
-    if (kind != WARNING_SEED)
+    if (kind != WARNING_SEED && kind != WARNING_DECLARED)
         admin_finding_add(h, HEALTH_DEGRADED, kind == WARNING_SPLIT_BRAIN, "%s", text);
-    else if (h->view.epoch == 0)
+    else if (kind == WARNING_SEED && h->view.epoch == 0)
         admin_finding_add(h, HEALTH_UNAVAILABLE, UNSAFE, "%s", text);
     else
         admin_finding_add(h, HEALTH_OK, SAFE, "%s", text);

@@ -34,6 +34,8 @@ struct settings {
     char text[TEXT_MAX];
     size_t len;
     uint64_t hash, tick;
+    bool has_databases; /* the text has the [database] sections */
+    char declared[LIMIT_DATABASES][WARNING_TEXT];
     uint16_t next;                   /* row whose turn it is */
     struct peer peer[LIMIT_MEMBERS]; /* by row of the membership */
 };
@@ -74,6 +76,17 @@ static void add_prefix(struct settings *s, const struct conf_prefix *p)
     add_line(s, key, value);
 }
 
+static void add_database(struct settings *s, uint32_t database, const struct conf_database *d)
+{
+    char name[LIMIT_NAME], value[DATA_CONFIG_TEXT];
+
+    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
+        snprintf(name, sizeof name, "[database %u] %s", database, data_config_name(key));
+        if (d->keys >> key & 1)
+            add_line(s, name, data_config_format(&d->config, key, value));
+    }
+}
+
 static bool next_setting(struct slice *text, struct setting *out)
 {
     const uint8_t *end = text->len == 0 ? NULL : memchr(text->data, '\n', text->len);
@@ -104,6 +117,8 @@ int settings_configure(struct gossipd *g)
     }
     for (uint32_t i = 0; i < g->conf.prefix_count; i++)
         add_prefix(s, &g->conf.prefix[i]);
+    for (uint32_t i = 0; s->has_databases && i < LIMIT_DATABASES; i++)
+        add_database(s, i, &g->conf.database[i]);
     s->hash = hash64(s->text, s->len) | 1;
     return 0;
 }
@@ -158,6 +173,10 @@ void settings_tick(struct gossipd *g)
     unsigned sent = 0;
 
     s->tick++;
+    if (!s->has_databases && ring_protocol(&g->view) >= PROTOCOL_DECLARED) {
+        s->has_databases = true;
+        settings_configure(g);
+    }
     for (uint16_t k = 1; k < m->count && sent < SENT_PER_TICK; k++) {
         s->next = (uint16_t)(s->next % (m->count - 1) + 1);
         const struct member_row *row = &m->row[s->next];
@@ -242,7 +261,7 @@ static bool is_quorum(struct slice key)
     for (size_t i = 0; i < sizeof keys / sizeof keys[0]; i++)
         if (slice_equal(key, slice_str(keys[i])))
             return true;
-    return is_prefix(key);
+    return slice_has_prefix(key, slice_str("[prefix"));
 }
 
 static void note(struct difference *d, struct slice key, struct slice here, struct slice there)
@@ -286,11 +305,23 @@ static void compare(struct slice ours, struct slice theirs, struct difference *d
     }
 }
 
+int settings_take_declared(struct gossipd *g, const struct control_DECLARED *m)
+{
+    if (m->database >= LIMIT_DATABASES || m->text.len >= WARNING_TEXT)
+        return -ERR_FORMAT;
+    slice_copy(g->settings->declared[m->database], m->text);
+    g->settings->declared[m->database][m->text.len] = 0;
+    return 0;
+}
+
 void settings_warnings(struct gossipd *g, warning_fn *each, void *arg)
 {
     const struct settings *s = g->settings;
     char text[WARNING_TEXT], more[32];
 
+    for (uint32_t i = 0; i < LIMIT_DATABASES; i++)
+        if (g->conf.database[i].keys != 0 && s->declared[i][0] != 0)
+            each(arg, WARNING_DECLARED, s->declared[i]);
     for (uint16_t i = 1; i < g->members.count; i++) {
         const struct member_row *row = &g->members.row[i];
         const struct peer *p = peer_of(g, row);
@@ -304,7 +335,8 @@ void settings_warnings(struct gossipd *g, warning_fn *each, void *arg)
             continue;
         snprintf(more, sizeof more, "; and %u more", d.count - d.named);
         snprintf(text, sizeof text,
-                 "the settings of %s differ: %s%s. Use the same [cluster] and [prefix] settings on "
+                 "the settings of %s differ: %s%s. Use the same [cluster], [prefix] and [database] "
+                 "settings on "
                  "every node",
                  row->m.name, d.text, d.count > d.named ? more : "");
         each(arg, WARNING_SETTINGS, text);

@@ -1,4 +1,4 @@
-/* Compares the [cluster] and [prefix] settings of members. Runs in gossipd.
+/* Compares the [cluster], [prefix] and [database] settings of members. Runs in gossipd.
  *
  * Each node sends the hash of its settings to a few members every second, in turn. When the hashes of two
  * nodes differ, each sends the other its settings once, as text, so that both can name the difference. */
@@ -7,6 +7,7 @@
 
 #include "core/member/member.h"
 #include "gossipd/node/warnings.h"
+#include "ipc/control.h"
 
 struct settings;
 
@@ -20,6 +21,9 @@ void settings_tick(struct gossipd *g);
 /* -ERR_FORMAT if the text is malformed. */
 int settings_receive(struct gossipd *g, const struct node_id *sender,
                      const struct gossip_SETTINGS *m);
+
+/* Keep worker 0's report on a [database N] section for settings_warnings(). -ERR_FORMAT. */
+int settings_take_declared(struct gossipd *g, const struct control_DECLARED *m);
 
 void settings_warnings(struct gossipd *g, warning_fn *each, void *arg);
 

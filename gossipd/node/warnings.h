@@ -11,7 +11,13 @@
 
 struct gossipd;
 
-enum warning_kind { WARNING_SPLIT_BRAIN, WARNING_SETTINGS, WARNING_SEED, WARNING_KINDS };
+enum warning_kind {
+    WARNING_SPLIT_BRAIN,
+    WARNING_SETTINGS,
+    WARNING_SEED,
+    WARNING_DECLARED,
+    WARNING_KINDS
+};
 
 typedef void warning_fn(void *arg, enum warning_kind kind, const char *text);
 

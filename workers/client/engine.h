@@ -293,6 +293,9 @@ struct engine {
     int (*config_set)(void *arg, const struct engine_setting *pairs, uint32_t count, bool dry,
                       uint32_t *bad, char why[ENGINE_WHY]);
 
+    /* Have the supervisor stop the node. It keeps a copy of the client's socket until it exits. 0 or an error of channel_send(). */
+    int (*shut_down)(void *arg, int socket);
+
     /* Report on the compaction of this worker's files. start: ask for it first. */
     void (*compact)(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
 

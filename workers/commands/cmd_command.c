@@ -39,12 +39,17 @@ static void write_flags(struct resp_out *out, const struct command *c)
     uint32_t flags = c->flags & CMD_SHOWN;
     bool blocking = c->flags & CMD_MAY_BLOCK, pubsub = c->flags & CMD_PUBSUB;
     bool evaluates = c->flags & CMD_SCRIPT && command_names_keys(c);
+    /* Of the commands that MULTI refuses here, Redis refuses only those that stop a busy server. */
+    bool no_multi = c->flags & CMD_NOT_QUEUED && c->flags & CMD_ADMIN && c->flags & CMD_ALLOW_BUSY;
 
-    resp_set(out, (size_t)__builtin_popcount(flags) + blocking + pubsub + (evaluates ? 2 : 0));
+    resp_set(out, (size_t)__builtin_popcount(flags) + blocking + pubsub + no_multi +
+                      (evaluates ? 2 : 0));
     if (blocking)
         resp_simple(out, "blocking");
     if (pubsub)
         resp_simple(out, "pubsub");
+    if (no_multi)
+        resp_simple(out, "no_multi");
     if (evaluates) {
         resp_simple(out, "skip_monitor");
         resp_simple(out, "no_mandatory_keys");

@@ -57,6 +57,11 @@ static uint64_t operations_per_second(uint64_t now_us, uint64_t commands)
     return rate_update(&rate, now_us, commands);
 }
 
+static uint64_t system_memory(void)
+{
+    return (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
 /* Clients compare it with maxmemory. */
 static uint64_t used_memory(const struct worker_info *info)
 {

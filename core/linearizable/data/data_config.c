@@ -4,7 +4,6 @@
 #include "base/amount.h"
 #include "base/check.h"
 #include "base/text.h"
-#include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_event.h"
 
 #include <stdckdint.h>
@@ -33,7 +32,7 @@ static size_t find_word(struct slice word, const char *const *words, size_t coun
 {
     size_t i = 0;
 
-    while (i < count && !data_call_is(word, words[i]))
+    while (i < count && !slice_is_word(word, words[i]))
         i++;
     return i;
 }

@@ -98,7 +98,7 @@ cw.database torn; cw.database clear-torn; ?cw.database info; cw.database set max
 # These read no key, or come last. All count as marked with !. Each HELP runs without an example.
 OTHER_EXAMPLES = """
 asking; auth nobody wrong; echo v; hello 2; ping; quit; readonly; readwrite; reset; select 1; wait 0 1; waitaof 0 0 1
-discard; exec; multi; unwatch; info everything; lastsave; lolwut; monitor; role; time; pfselftest
+discard; exec; multi; unwatch; info everything; lastsave; lolwut; monitor; role; shutdown abort; time; pfselftest
 client caching yes; client getname; client getredir; client id; client info; client kill id 999999999; client list
 client no-evict on; client no-touch on; client pause 0; client reply on; client setinfo lib-name v; client setname v
 client tracking on; client trackinginfo; client unblock 999999999; client unpause

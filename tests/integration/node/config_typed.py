@@ -95,13 +95,61 @@ def a_redis_conf_gets_our_lines_for_its_settings():
         user app on >{SECRET} ~*""", "-t")
     first, lines = advice.split("\n", 1)
     equal((status, "format of Redis" in first), (78, True), advice)
-    for remark in ("databases does not take", "CONFIG SET maxmemory 2gb", "no equivalent: lazyfree-lazy-expire"):
+    for remark in ("databases does not take", "[database 0]\nmaxmemory = 2gb", "no equivalent: lazyfree-lazy-expire"):
         assert remark in lines, advice
     status, out, messages = run(lines.replace("/etc/clockwise/password", save("password", SECRET)))
     equal({"bind = 127.0.0.1, 127.0.0.2", "port = 6380", "client_idle = 5m", "durability = never",
            "db0_mode = linearizable"} - set(out.splitlines()), set(), messages)
     says("tls-port 6380\nport 0", 78, r"(?s)port = 6380\n.*tls = yes\ntls_auth_clients = yes")
     says("port = 6380", 78, r"belongs in section \[node]")
+
+
+@case
+def a_redis_conf_is_read_however_it_is_saved():
+    save("10.part", "maxmemory 1m\nmaxclients 5\nTIMEOUT 9\n")
+    save("20.part", "\ufeffmaxclients 7\r\n")
+    text = f"""# It's Redis's
+        timeout 1
+        include "{folder.name}/*.part"
+        include {folder.name}/*.none
+        requirepass "#{SECRET} \\"x"
+        maxmemory-policy 'allkeys-lfu'
+        appendonly yes
+        appendfsync everysec
+        save ""
+        oom-score-adj-values 0 200 800
+        hash-max-listpack-entries 512
+        user default on nopass sanitize-payload ~* &* +@all
+        """
+    for saved in text, "\ufeff" + text.replace("\n", "\r\n"), text.replace("\n", "\r"):
+        status, out, notes = run(saved)
+        equal({"port = 6379", "max_clients = 7", "client_idle = 9s", "requirepass = ********", "db0_mode = linearizable",
+               "durability = always"} - set(out.splitlines()), set(), notes)
+        assert out.endswith("[database 0]\nmaxmemory = 1000000\nmaxmemory-policy = allkeys-lfu\n"), out[-200:]
+        assert status == 0 and re.search("no effect: .*appendfsync.* hash-max-listpack-entries", notes), notes
+
+
+@case
+def a_line_of_a_redis_conf_that_cannot_be_honoured_is_refused():
+    for line in (f"user default on >{SECRET} ~* +@all", "user default on nopass ~* +@all -flushall", "loadmodule a.so",
+                 'rename-command FLUSHALL ""', "tls-port 6380", "tls-protocols TLSv1.3", "unixsocketgroup redis",
+                 "min-replicas-to-write 1", "replicaof db1 6379", f"{SECRET} 1", f"requirepass {SECRET} # mine",
+                 f'requirepass "{SECRET}', "maxmemory lots", "port 70000", "bind 0.0.0.0", "include /missing",
+                 f"include {folder.name}/node.conf"):
+        says(f"hz 10\n{line}\n", 78, "^(.*no effect.*\n)?/node.conf:2: ")
+    says(f"hz 10\n\0requirepass {SECRET}", 78, "not text")
+
+
+@case
+def a_database_section_has_the_settings_of_a_database():
+    status, out, _ = run('[Database 2] # cache\nMAXMEMORY = "8mb"\nmax_staleness = 1.5s\nnotify-keyspace-events =\n')
+    equal((status, out.split("[database 2]\n")[1]),
+          (0, "maxmemory = 8388608\nnotify-keyspace-events = \nmax-staleness = 1500ms\n"))
+    for text, cause in (("[database 4]", "3: .*no such database"), ("[database 16]", "3: .*no such database"),
+                        ("[database]", "3: .*number"), ("[database 0]", "3: .*linearizable"),
+                        ("[database 1]\nmaxmemory = lots", "4: .*memory value"), ("[database 1]\nw = 1", "4: .*settings"),
+                        ("[database 1]\nmaxmemory = 1\n[database 1]\nmaxmemory = 2", "6: .*already set in line 4")):
+        says(f"[cluster]\ndatabases = 4\n{text}\n", 78, "node.conf:" + cause)
 
 
 @case

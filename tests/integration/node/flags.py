@@ -62,6 +62,9 @@ def every_key_is_a_flag():
         flags += [f"--{section}-{key}={value}" for key, value in re.findall(r"^(\w+) = ?(.*)", lines, re.M)]
     assert len(flags) > 100
     equal(run("--print", *flags), printed)
+    dashed = [name.replace("_", "-") + "=" + value for name, _, value in (flag.partition("=") for flag in flags)]
+    equal(run("--print", *dashed), printed)
+    equal(run("--print", *(re.sub(r"^--(node|storage|security|limits)-", "--", flag) for flag in dashed)), printed)
 
 
 @case
@@ -310,6 +313,8 @@ def the_entry_point_of_the_image_takes_flags_and_needs_a_password_or_the_switch(
     has(entry(CLOCKWISE_PROTECTED_MODE="yes", status=78), "requirepass")
     has(entry(CLOCKWISE_PROTECTED_MODE="no"), "requirepass =\n", "bind = 0.0.0.0")
     has(entry("redis-server", "--port", 6379, "--protected-mode", "no"), "\nport = 6379", "profile = redis")
+    (HOME / "redis.conf").write_text("port 6380\nrequirepass x\nmaxmemory 1kb\nmaxclients 5\n")
+    has(entry("redis-server", "redis.conf", "--maxclients", 6), "\nport = 6380", "maxmemory = 1024", "max_clients = 6")
     has(entry("--requirepass", "x", CLOCKWISE_PASSWORD="y"), "requirepass = *", "requirepass_file =\n")
 
 

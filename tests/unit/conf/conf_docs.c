@@ -149,7 +149,8 @@ static void print_example(struct buf *out)
     buf_printf(
         out,
         "\n# Quorums for the keys that begin with \"cart:\".\n;[prefix \"cart:\"]\n;n = 3\n;r = 1\n"
-        ";w = 1\n");
+        ";w = 1\n\n# Database 2 is a cache.\n;[database 2]\n;maxmemory = 512mb\n;maxmemory-policy "
+        "= allkeys-lru\n");
     buf_append(out, "", 1);
 }
 

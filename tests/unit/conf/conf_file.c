@@ -17,8 +17,8 @@
 #include <cmocka.h>
 
 #define UNKNOWN_NODES                                                                              \
-    "unknown section [nodes]; the sections are node, cluster, storage, security, limits and "      \
-    "prefix"
+    "unknown section [nodes]; the sections are node, cluster, storage, security, limits, "         \
+    "prefix and database"
 
 static char path[] = "/tmp/clockwise-conf-XXXXXX";
 static struct conf conf;

@@ -192,6 +192,11 @@ enum call_result database_send_step(const struct call *call, const struct databa
                                     uint32_t flags, pending_answer_fn *answer, uint32_t argc,
                                     const struct slice *argv);
 
+/* Send a command of the worker itself to shard 0, or with `routed` to the shards that it needs. After 0, `answer` is called
+ * once, later, with the database as its part and without an output. It must not submit a request. */
+int database_send_own(struct clients *c, uint32_t database, bool routed, uint32_t flags,
+                      pending_answer_fn *answer, uint32_t argc, const struct slice *argv);
+
 /* Must the next request for this group wait? The group has a row. */
 bool clients_group_is_full(const struct clients *c, struct group_id group);
 

@@ -52,7 +52,7 @@ static bool take_number(struct slice *rest, uint64_t *number)
     return true;
 }
 
-static bool parse_info(struct slice rest, struct database_info *info)
+bool database_info_parse(struct slice rest, struct database_info *info)
 {
     bool valid = resp_split_array(&rest, &(uint64_t){0});
 
@@ -78,7 +78,7 @@ static void answer_info(struct pending *p, uint32_t database, const struct coord
     struct conn_info *all = &p->conn->info;
     struct database_info info = {0};
 
-    if (answer->status != 0 || !parse_info(answer->object, &info)) {
+    if (answer->status != 0 || !database_info_parse(answer->object, &info)) {
         database_answer_step(p, database, answer, out);
         return;
     }

@@ -22,6 +22,9 @@ enum call_result database_info_poll(struct call *call, database_info_filter *ask
 struct database_info database_info_get(const struct engine *e, const struct conn *conn,
                                        const struct worker_info *local, uint32_t database);
 
+/* Read a reply to CW.DATABASE INFO. */
+bool database_info_parse(struct slice rest, struct database_info *info);
+
 /* This node's replica of a group. */
 struct group_status database_info_replica(const struct engine *e, const struct worker_info *local,
                                           struct group_id group);

@@ -345,6 +345,40 @@ enum call_result database_send_step(const struct call *call, const struct databa
                          rc != 0 ? rc : data_request_add_command(request, argc, argv));
 }
 
+int database_send_own(struct clients *c, uint32_t database, bool routed, uint32_t flags,
+                      pending_answer_fn *answer, uint32_t argc, const struct slice *argv)
+{
+    struct group_set *set = c->engine->group_set;
+    struct group_id group = group_of(database);
+    struct clients_group *g = group_table_add(&c->groups, group, sizeof *g);
+    struct group_pipeline order = {0};
+
+    if (g == NULL || !pending_room(&c->pending))
+        return -ERR_BUSY;
+    struct pending *p = pending_take(&c->pending);
+    uint64_t token = pending_request(&c->pending, p, database);
+    int rc = database_check(c->engine, database)
+                 ?: data_request_begin(&c->request, DATA_REQUEST_COMMAND, 2, 0)
+                 ?: data_request_add_command(&c->request, argc, argv);
+
+    if (rc == 0)
+        rc = routed ? group_set_route(set, database, &order, token, flags, buf_slice(&c->request))
+                    : group_set_submit(set, group, &order, token, flags, buf_slice(&c->request));
+    database_clear_request(c);
+    if (rc != 0) {
+        pending_answered(&c->pending, token, &(uint32_t){0});
+        pending_release(&c->pending, p);
+        return rc;
+    }
+    p->owner = c;
+    p->answer = answer;
+    p->group = group;
+    g->requests++;
+    c->database_requests[database]++;
+    c->pending.group_requests++;
+    return 0;
+}
+
 /* Operations of the group set on all shards of a database. */
 
 static struct pending *request_alone(struct call *call, uint32_t database,
