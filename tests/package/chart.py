@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 import random
+import re
 import ssl
 import threading
 import time
@@ -197,6 +198,8 @@ def helm_lint_accepts_the_chart_and_wrong_values_are_refused():
     run("helm", "lint", "--strict", CHART, IMAGE)
     run("helm", "lint", "--strict", CHART, IMAGE, "--set=tls.existingSecret=t,serviceMonitor.enabled=true,replicas=50")
     run("helm", "lint", "--strict", CHART, IMAGE, "--set=backup.enabled=true,backup.archive=rclone:s3:b")
+    cache = run("helm", "template", CHART, IMAGE, '--set-json=databases={"1": {"maxmemory": 536870912}}')
+    assert re.search(r"\[database 1]\s+maxmemory = 536870912\n", cache), cache
     for value, reason in (("replicas=2", "two nodes"), ("profile=reddis", "dynamo"), ("replica=5", "not allowed"),
                           ("image.repository=", "pushed"), ("backup.enabled=true", "backup.archive")):
         assert reason in refusal("helm", "template", CHART, IMAGE, f"--set={value}"), value

@@ -18,6 +18,11 @@ profile: redis
 # Worker processes in each pod. Request one CPU for each.
 workers: 1
 
+# The settings of linearizable databases, by number, as for clockwise database set. See docs/caches.md. For example:
+#   databases:
+#     "0": {maxmemory: 512mb, maxmemory-policy: allkeys-lru}
+databases: {}
+
 # Further lines of configuration, with their section headers. A change restarts the pods one at a time.
 config: ""
 

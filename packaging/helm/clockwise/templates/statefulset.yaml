@@ -81,6 +81,13 @@ spec:
                 tls_ca = /etc/clockwise/tls/ca.crt
                 {{- end }}
                 {{- .Values.config | nindent 16 }}
+                {{- range $number, $settings := .Values.databases }}
+                [database {{ $number }}]
+                {{- range $key, $value := $settings }}
+                {{- /* Helm would print a large number with an exponent. */}}
+                {{ $key }} = {{ kindIs "float64" $value | ternary (int64 $value) $value }}
+                {{- end }}
+                {{- end }}
           ports:
             - {name: redis, containerPort: 7379}
             - {name: replica, containerPort: 7378}
