@@ -162,7 +162,7 @@ static enum mode parse_arguments(int argc, char **argv)
             usage(2);
         }
     }
-    if (optind + 1 == argc && node.config_file == NULL)
+    if (optind + 1 == argc && node.config_file == NULL && !rescue)
         node.config_file = argv[optind++];
     if (rescue) {
         if (optind != argc || mode != MODE_RUN || rolled_back || moved || reload_pid != NULL)

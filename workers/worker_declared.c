@@ -7,10 +7,12 @@
  * A node without that memory is new or has just been upgraded. Its file may be older than the data, and eviction destroys data.
  * So it sets only empty databases, unless it has created the cluster in this run. */
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "base/shell.h"
 #include "ipc/aside.h"
 #include "store/fs/file.h"
+#include "store/fs/state_file.h"
 #include "workers/linearizable/database/database.h"
 #include "workers/linearizable/database/database_info.h"
 #include "workers/worker.h"
@@ -18,9 +20,10 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-/* The founding ID of the databases, and then lines of "database name value". */
+/* magic(8) checksum(8), a line with the founding ID of the databases, and lines of "database name value". */
 #define MEMORY_FILE  "declared"
 #define MEMORY_BYTES (LIMIT_DATABASES * DATA_CONFIG_KEYS * 64 + 32)
+#define HEADER_BYTES (STATE_FILE_MAGIC_BYTES + 8)
 #define REPORT_BYTES 700
 #define POLL_US      1000000u
 
@@ -43,7 +46,7 @@ static struct {
     struct loop_timer timer;
     struct aside saver;
     char data_dir[CONF_PATH]; /* a copy, because a reload rewrites the configuration */
-    char saved[MEMORY_BYTES]; /* the file's content, or what the saver writes */
+    char saved[MEMORY_BYTES]; /* the file's lines, or what the saver writes */
     struct log_limit log;
 } state;
 
@@ -67,28 +70,34 @@ static void tick_in(uint64_t pause_us)
 
 static void load_memory(void)
 {
-    char path[FILE_PATH], text[MEMORY_BYTES], *rest = text;
+    uint8_t file[HEADER_BYTES + MEMORY_BYTES] = {0};
+    char path[FILE_PATH], *rest = (char *)file + HEADER_BYTES;
     size_t len;
 
     file_path(path, "%s/" MEMORY_FILE, state.data_dir);
-    if (file_load(path, state.saved, MEMORY_BYTES - 1, &len) != 0)
+    if (file_load(path, file, sizeof file - 1, &len) != 0 || len < HEADER_BYTES ||
+        !state_file_verify_framed(path, file, len, STATE_FILE_DECLARED_MAGIC))
         return;
-    memcpy(text, state.saved, sizeof text);
+    memcpy(state.saved, rest, sizeof state.saved);
     state.founding = strtoull(strsep(&rest, "\n"), NULL, 10);
     for (char *line; (line = strsep(&rest, "\n")) != NULL && *line != 0;) {
         unsigned long database = strtoul(strsep(&line, " "), NULL, 10);
         enum data_config_key key = data_config_find(slice_str(strsep(&line, " ") ?: ""));
 
-        if (database >= LIMIT_DATABASES || key == DATA_CONFIG_KEYS || line == NULL ||
-            data_config_parse(&state.databases[database].remembered, key, slice_str(line)) != NULL)
-            state.founding = 0; /* a damaged memory is none */
+        if (database < LIMIT_DATABASES && key < DATA_CONFIG_KEYS && line != NULL)
+            data_config_parse(&state.databases[database].remembered, key, slice_str(line));
     }
 }
 
 static int write_memory(void *arg)
 {
+    uint8_t file[HEADER_BYTES + MEMORY_BYTES] = STATE_FILE_DECLARED_MAGIC;
+    size_t len = strlen(state.saved);
+
     (void)arg;
-    return file_replace(state.data_dir, MEMORY_FILE, slice_str(state.saved));
+    store_le64(file + STATE_FILE_MAGIC_BYTES, hash64(state.saved, len));
+    memcpy(file + HEADER_BYTES, state.saved, len + 1);
+    return file_replace(state.data_dir, MEMORY_FILE, slice_of(file, HEADER_BYTES + len));
 }
 
 static void on_saved(void *arg, int rc)

@@ -15,6 +15,7 @@
 #define STATE_FILE_SHARDS_MAGIC   "CWSHARD1"
 #define STATE_FILE_ARCHIVES_MAGIC "CWARCHS1"
 #define STATE_FILE_GATES_MAGIC    "CWGATES1"
+#define STATE_FILE_DECLARED_MAGIC "CWDECLA1"
 #define STATE_FILE_STARTS_MAGIC   "CWSTART1"
 
 /* Scripts read node-id, and its change time is evidence (identity.h), so its checksum is in a copy. */

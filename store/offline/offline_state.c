@@ -37,6 +37,7 @@ static const struct kind {
              {.name = "shards", .form = FORM_FRAMED, .magic = STATE_FILE_SHARDS_MAGIC},
              {.name = "archives", .form = FORM_FRAMED, .magic = STATE_FILE_ARCHIVES_MAGIC},
              {.name = "gates", .form = FORM_FRAMED, .magic = STATE_FILE_GATES_MAGIC},
+             {.name = "declared", .form = FORM_FRAMED, .magic = STATE_FILE_DECLARED_MAGIC},
              {.name = STARTS_FILE, .form = FORM_FRAMED, .magic = STATE_FILE_STARTS_MAGIC},
              {.name = "identity", .form = FORM_CHECKSUM_LAST},
              {.name = "starts", .form = FORM_CHECKSUM_LAST},

@@ -123,8 +123,8 @@ def a_redis_conf_is_read_however_it_is_saved():
         """
     for saved in text, "\ufeff" + text.replace("\n", "\r\n"), text.replace("\n", "\r"):
         status, out, notes = run(saved)
-        equal({"port = 6379", "max_clients = 7", "client_idle = 9s", "requirepass = ********", "db0_mode = linearizable",
-               "durability = always"} - set(out.splitlines()), set(), notes)
+        equal({"port = 6379", "max_clients = 7", "client_idle = 9s", "requirepass = ********",
+               "db0_mode = linearizable", "durability = always"} - set(out.splitlines()), set(), notes)
         assert out.endswith("[database 0]\nmaxmemory = 1000000\nmaxmemory-policy = allkeys-lfu\n"), out[-200:]
         assert status == 0 and re.search("no effect: .*appendfsync.* hash-max-listpack-entries", notes), notes
 
@@ -147,7 +147,8 @@ def a_database_section_has_the_settings_of_a_database():
           (0, "maxmemory = 8388608\nnotify-keyspace-events = \nmax-staleness = 1500ms\n"))
     for text, cause in (("[database 4]", "3: .*no such database"), ("[database 16]", "3: .*no such database"),
                         ("[database]", "3: .*number"), ("[database 0]", "3: .*linearizable"),
-                        ("[database 1]\nmaxmemory = lots", "4: .*memory value"), ("[database 1]\nw = 1", "4: .*settings"),
+                        ("[database 1]\nmaxmemory = lots", "4: .*memory value"),
+                        ("[database 1]\nw = 1", "4: .*settings"),
                         ("[database 1]\nmaxmemory = 1\n[database 1]\nmaxmemory = 2", "6: .*already set in line 4")):
         says(f"[cluster]\ndatabases = 4\n{text}\n", 78, "node.conf:" + cause)
 

@@ -70,7 +70,8 @@ def a_new_node_is_a_cache_from_its_first_reply():
 @case
 def an_edit_applies_until_a_command_has_changed_the_setting():
     with server("maxmemory 200kb\n") as (process, r):
-        equal([limit(PORT), r("GET", "last"), r("CONFIG", "GET", "maxmemory-policy")[1]], [204800, b"1", b"allkeys-lru"])
+        equal([limit(PORT), r("GET", "last")], [204800, b"1"])
+        equal(r("CONFIG", "GET", "maxmemory-policy")[1], b"allkeys-lru")
         eventually("it is up", lambda: " is up on " in (HOME / "log").read_text())
         for line, status in ("maxmemory lots\n", 1), ("maxmemory 300kb\n", 0):
             (HOME / "redis.conf").write_text(REDIS_CONF + line)
