@@ -287,7 +287,8 @@ void data_cmd_bitop(struct data_call *call)
         shortest = key.head.size < shortest ? key.head.size : shortest;
         longest = key.head.size > longest ? key.head.size : longest;
     }
-    uint8_t *result = data_txn_scratch(txn, longest);
+    data_txn_expect(txn, longest / DATA_ELEMENT_BYTES * (call->argc - 2));
+    uint8_t *result = txn->error == 0 ? data_txn_scratch(txn, longest) : NULL;
     if (result == NULL)
         return;
     /* NOT is XOR with ones. AND is zero past the shortest source. */

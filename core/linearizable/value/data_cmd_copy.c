@@ -96,6 +96,8 @@ static void copy_key(struct data_txn *txn, const struct data_key *from, struct d
     data_txn_count_stored(txn, DATA_NEW_BYTES);
     copy_head(txn, from, to);
     if (from->head.generation != 0) {
+        data_txn_expect(txn, from->head.size /
+                                 (from->head.type == DATA_STRING ? DATA_ELEMENT_BYTES : 1));
         to->head.generation = 0;
         data_key_new_generation(txn, to);
         to->head.bytes = from->head.bytes;

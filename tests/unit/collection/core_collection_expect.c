@@ -3,6 +3,7 @@
 
 enum { ELEMENTS = 3000, SHORT_ELEMENTS = 768, FEW_ROWS = 64 };
 
+static struct buf changes;
 static struct data_leader leader;
 
 static void fill(void)
@@ -21,11 +22,12 @@ static void fill(void)
 /* Runs the line as a leader's first attempt does. */
 static bool is_long(const char *line)
 {
-    leader = (struct data_leader){.short_elements = SHORT_ELEMENTS};
+    leader = (struct data_leader){.changes = &changes, .short_elements = SHORT_ELEMENTS};
     db.leader.keyspace.leader = &leader;
     db.leader.calls = 0;
     run("%s", line);
     db.leader.keyspace.leader = NULL;
+    buf_free(&changes);
     return leader.is_long;
 }
 
