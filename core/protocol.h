@@ -42,6 +42,8 @@
 #define PROTOCOL_LATE_SYNCS 10
 /* The first version in which a row of a collection may hold several items. */
 #define PROTOCOL_PACKED_ITEMS 10
+/* The first version in which a linearizable database may acknowledge writes before their sync. */
+#define PROTOCOL_EVERYSEC 10
 
 struct protocol_range {
     uint8_t oldest, newest;

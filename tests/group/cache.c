@@ -25,7 +25,7 @@ static struct usage check_info(struct slice rest)
     struct usage usage;
 
     reply_number(&rest);
-    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
+    for (enum data_config_key key = 0; key < DATA_CONFIG_COMMON_KEYS; key++) {
         reply_string(&rest);
         if (!slice_equal(reply_string(&rest), slice_str(data_config_format(&config, key, text))))
             world_fail("settings survive: %s has changed", data_config_name(key));

@@ -53,6 +53,8 @@ static const char help[] =
     "    notify-keyspace-events  the events to publish, such as Ex; '': none\n"
     "    max-staleness           how old a reply to a READONLY client may be, such as 5s;\n"
     "                            0: only the leader serves reads\n"
+    "    durability              always, or everysec: writes wait for no sync, and a power cut\n"
+    "                            of most replicas loses about a second of them\n"
     "\n"
     "Exit status: 0 done, 1 refused, 2 cannot connect or log in, 64 wrong usage.\n";
 

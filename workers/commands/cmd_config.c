@@ -149,7 +149,7 @@ static bool asks_leader(const struct call *call)
 
     for (uint32_t i = 2; i < call->argc; i++)
         asks |= data_config_find(call->argv[i]) == DATA_CONFIG_EVENTS;
-    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++)
+    for (enum data_config_key key = 0; key < DATA_CONFIG_COMMON_KEYS; key++)
         asks |= database_is_linearizable(call->conn) && is_wanted(call, data_config_name(key));
     return asks;
 }
@@ -163,7 +163,7 @@ static void offer_database(struct config_reply *r)
     if (!database_is_linearizable(r->call->conn))
         config = (struct data_config){.events = config.events};
     config.events |= r->call->engine->conf.keyspace_events;
-    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++)
+    for (enum data_config_key key = 0; key < DATA_CONFIG_COMMON_KEYS; key++)
         offer(r, data_config_name(key), data_config_format(&config, key, text));
 }
 
@@ -397,7 +397,7 @@ struct request {
     struct slice words[2 * MOST_PAIRS]; /* their names and values, as given */
     uint32_t count;
     const struct slice
-        *logged[DATA_CONFIG_KEYS]; /* the name and the value, for the databases; or NULL */
+        *logged[DATA_CONFIG_COMMON_KEYS]; /* the name and the value, for the databases; or NULL */
 };
 
 static bool refuse_pair(struct call *call, struct slice name, const char *why)
@@ -476,8 +476,8 @@ static bool read_request(struct call *call, struct request *r)
             if (pair->len == other->len &&
                 strncasecmp((const char *)pair->data, (const char *)other->data, pair->len) == 0)
                 return refuse_pair(call, *pair, "duplicate parameter");
-        if (!(key < DATA_CONFIG_KEYS ? add_database_pair(call, r, key, pair)
-                                     : add_node_pair(call, r, pair[0], pair[1])))
+        if (!(key < DATA_CONFIG_COMMON_KEYS ? add_database_pair(call, r, key, pair)
+                                            : add_node_pair(call, r, pair[0], pair[1])))
             return false;
     }
     if (r->count > 0 && !call_require_databases(call, ACL_ALL_DATABASES))
@@ -496,10 +496,10 @@ static uint32_t set_step(const struct call *call, const void *request, struct gr
     const struct request *r = request;
     uint32_t argc = 2;
 
-    static_assert(2 + 2 * DATA_CONFIG_KEYS <= DATABASE_STEP_ARGS, "all settings fit");
+    static_assert(2 + 2 * DATA_CONFIG_COMMON_KEYS <= DATABASE_STEP_ARGS, "all settings fit");
     argv[0] = slice_str("cw.database");
     argv[1] = slice_str("set");
-    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
+    for (enum data_config_key key = 0; key < DATA_CONFIG_COMMON_KEYS; key++) {
         if (r->logged[key] != NULL &&
             (key == DATA_CONFIG_EVENTS || group_database(group) == call->conn->database)) {
             argv[argc++] = r->logged[key][0];
@@ -567,7 +567,7 @@ enum call_result cmd_config_set(struct call *call)
     /* A failed step has replied its error. */
     if (call->conn->scripts.change != CHANGE_FAILED && read_request(call, &r) &&
         (result = set_password(call, &r)) == CALL_DONE) {
-        for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++)
+        for (enum data_config_key key = 0; key < DATA_CONFIG_COMMON_KEYS; key++)
             logs |= r.logged[key] != NULL;
         result = logs ? set_in_databases(call, &r) : set_in_node(call, &r);
     }

@@ -8,6 +8,17 @@
 
 #define QUOTED_MAX 64
 
+static void reply_settings(struct data_call *call, enum data_config_key from,
+                           enum data_config_key end)
+{
+    char text[DATA_CONFIG_TEXT];
+
+    for (enum data_config_key key = from; key < end; key++) {
+        resp_text(call->reply, data_config_name(key));
+        resp_text(call->reply, data_config_format(&call->txn->state.config, key, text));
+    }
+}
+
 /* workers/linearizable/database/database_info.c reads the fields by position, so new ones go at the end. */
 void data_cmd_database_info(struct data_call *call)
 {
@@ -25,19 +36,16 @@ void data_cmd_database_info(struct data_call *call)
                    {"keys", data_state_keys(state)},
                    {"expires", data_state_expiring(state)},
                    {"subexpiry", state->expiring_hashes}};
-    char text[DATA_CONFIG_TEXT];
 
     if (!data_call_coordinates(call))
         return;
     resp_map(call->reply, DATA_CONFIG_KEYS + sizeof numbers / sizeof *numbers);
-    for (enum data_config_key key = 0; key < DATA_CONFIG_KEYS; key++) {
-        resp_text(call->reply, data_config_name(key));
-        resp_text(call->reply, data_config_format(&state->config, key, text));
-    }
+    reply_settings(call, 0, DATA_CONFIG_COMMON_KEYS);
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         resp_text(call->reply, numbers[i].name);
         resp_integer(call->reply, (int64_t)numbers[i].value);
     }
+    reply_settings(call, DATA_CONFIG_COMMON_KEYS, DATA_CONFIG_KEYS);
 }
 
 static bool parse_pairs(struct data_call *call, struct data_config *config)
@@ -49,9 +57,12 @@ static bool parse_pairs(struct data_call *call, struct data_config *config)
         enum data_config_key key = data_config_find(name);
         const char *why = key == DATA_CONFIG_KEYS
                               ? "a database has the settings maxmemory, maxmemory-policy, "
-                                "notify-keyspace-events and max-staleness"
+                                "notify-keyspace-events, max-staleness and durability"
                               : data_config_parse(config, key, call->argv[i + 1]);
 
+        if (why == NULL && config->everysec > call->txn->state.config.everysec &&
+            !call->txn->keyspace->allows_everysec)
+            why = "a node runs an older release: finish the upgrade first";
         if (why != NULL) {
             resp_errorf(call->reply, "ERR cannot set '%.*s': %s",
                         (int)(name.len < QUOTED_MAX ? name.len : QUOTED_MAX),

@@ -14,11 +14,12 @@ static_assert(DATA_CONFIG_TEXT >= AMOUNT_TEXT && DATA_CONFIG_TEXT >= DATA_EVENT_
               "every value fits");
 
 static const char *const names[DATA_CONFIG_KEYS] = {
-    [DATA_CONFIG_MAXMEMORY] = "maxmemory",
-    [DATA_CONFIG_POLICY] = "maxmemory-policy",
-    [DATA_CONFIG_EVENTS] = "notify-keyspace-events",
-    [DATA_CONFIG_STALENESS] = "max-staleness",
+    [DATA_CONFIG_MAXMEMORY] = "maxmemory",           [DATA_CONFIG_POLICY] = "maxmemory-policy",
+    [DATA_CONFIG_EVENTS] = "notify-keyspace-events", [DATA_CONFIG_STALENESS] = "max-staleness",
+    [DATA_CONFIG_DURABILITY] = "durability",
 };
+
+static const char *const durabilities[] = {"always", "everysec"};
 
 static const char *const policies[DATA_POLICY_COUNT] = {
     [DATA_NOEVICTION] = "noeviction",           [DATA_ALLKEYS_LRU] = "allkeys-lru",
@@ -111,6 +112,10 @@ const char *data_config_parse(struct data_config *config, enum data_config_key k
         if (!parse_staleness(value, &number))
             return "argument must be 0, or a duration of at most 24h, such as 500ms or 5s";
         config->max_staleness_ms = number;
+    } else if (key == DATA_CONFIG_DURABILITY) {
+        if ((number = find_word(value, durabilities, 2)) == 2)
+            return "argument must be always or everysec";
+        config->everysec = number;
     } else {
         ASSERT(key == DATA_CONFIG_EVENTS);
         if (!parse_events(value, &number))
@@ -126,6 +131,8 @@ const char *data_config_format(const struct data_config *config, enum data_confi
     ASSERT(key < DATA_CONFIG_KEYS && config->policy < DATA_POLICY_COUNT);
     if (key == DATA_CONFIG_POLICY)
         return policies[config->policy];
+    if (key == DATA_CONFIG_DURABILITY)
+        return durabilities[config->everysec != 0];
     if (key == DATA_CONFIG_EVENTS)
         return data_event_format((uint32_t)config->events, text);
     if (key == DATA_CONFIG_STALENESS)
@@ -139,8 +146,10 @@ struct slice data_config_encode(const struct data_config *config, uint8_t out[DA
     uint8_t *end = varint_store(varint_store(varint_store(out, config->maxmemory), config->policy),
                                 config->events);
 
-    if (config->max_staleness_ms != 0)
+    if ((config->max_staleness_ms | config->everysec) != 0)
         end = varint_store(end, config->max_staleness_ms);
+    if (config->everysec)
+        end = varint_store(end, config->everysec);
     return slice_of(out, (size_t)(end - out));
 }
 
@@ -151,11 +160,13 @@ bool data_config_decode(struct slice bytes, struct data_config *config)
 
     for (size_t i = 0; i < sizeof fields / sizeof *fields && p != NULL; i++)
         p = varint_load(p, bytes.data + bytes.len, fields[i]);
-    config->max_staleness_ms = 0;
+    config->max_staleness_ms = config->everysec = 0;
     config->import = (struct data_import){0};
     if (p != NULL && p != bytes.data + bytes.len)
         p = varint_load(p, bytes.data + bytes.len, &config->max_staleness_ms);
-    return p != NULL && config->max_staleness_ms <= DATA_STALENESS_MAX_MS &&
-           config->maxmemory <= INT64_MAX && config->policy < DATA_POLICY_COUNT &&
-           config->events <= UINT32_MAX;
+    if (p != NULL && p != bytes.data + bytes.len)
+        p = varint_load(p, bytes.data + bytes.len, &config->everysec);
+    return p != NULL && config->everysec <= 1 &&
+           config->max_staleness_ms <= DATA_STALENESS_MAX_MS && config->maxmemory <= INT64_MAX &&
+           config->policy < DATA_POLICY_COUNT && config->events <= UINT32_MAX;
 }

@@ -5,7 +5,7 @@
 #include "core/linearizable/data/data_row.h"
 
 #define DATA_CONFIG_TEXT  24 /* bytes of the longest value, with the final 0 */
-#define DATA_CONFIG_BYTES (4 * VARINT_MAX)
+#define DATA_CONFIG_BYTES (5 * VARINT_MAX)
 
 #define DATA_STALENESS_MAX_MS (24 * 3600 * 1000u)
 
@@ -20,8 +20,12 @@ enum data_config_key {
     DATA_CONFIG_POLICY,
     DATA_CONFIG_EVENTS,
     DATA_CONFIG_STALENESS,
+    DATA_CONFIG_DURABILITY,
     DATA_CONFIG_KEYS
 };
+
+/* CONFIG has only the settings before this one, because its `durability` is the node's. CW.DATABASE INFO begins with the same. */
+#define DATA_CONFIG_COMMON_KEYS DATA_CONFIG_DURABILITY
 
 static inline bool data_config_evicts(const struct data_config *config)
 {
@@ -42,7 +46,8 @@ const char *data_config_parse(struct data_config *config, enum data_config_key k
 const char *data_config_format(const struct data_config *config, enum data_config_key key,
                                char text[DATA_CONFIG_TEXT]);
 
-/* The varints maxmemory, policy and events, and max_staleness_ms unless it is 0. The decoder ignores what follows them, and returns false for garbage. */
+/* The varints maxmemory, policy and events, and then max_staleness_ms and everysec as far as they are in use.
+ * The decoder ignores what follows them, and returns false for garbage. */
 struct slice data_config_encode(const struct data_config *config, uint8_t out[DATA_CONFIG_BYTES]);
 bool data_config_decode(struct slice bytes, struct data_config *config);
 

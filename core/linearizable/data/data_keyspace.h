@@ -235,6 +235,9 @@ struct data_keyspace {
     /* Collections may get pages and buckets. That needs PROTOCOL_PACKED_ITEMS. */
     bool packs;
 
+    /* The database may get durability everysec. That needs PROTOCOL_EVERYSEC. */
+    bool allows_everysec;
+
     /* A monotonic clock above 0 that stands still while the transaction is suspended, for data_timing.h. May be NULL. */
     uint64_t (*execution_ns)(void);
 

@@ -182,11 +182,29 @@ static bool state_is_valid(const struct data_state *state)
            (state->keys == 0 || !(state->splitting & DATA_SPLIT_COPIES));
 }
 
+struct slice data_row_pack_config_tail(const struct data_config *config,
+                                       uint8_t out[DATA_CONFIG_TAIL_MAX])
+{
+    size_t len = 0;
+
+    if ((config->import.token | config->everysec) != 0)
+        len = data_import_pack(&config->import, out).len;
+    if (config->everysec)
+        out[len++] = 1;
+    return slice_of(out, len);
+}
+
+bool data_row_unpack_config_tail(struct slice *rest, struct data_config *config)
+{
+    return (rest->len == 0 || data_import_unpack(rest, &config->import)) &&
+           (rest->len == 0 || (varint_take(rest, &config->everysec) && config->everysec == 1));
+}
+
 size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_STATE_MAX])
 {
     const uint64_t *const fields[] = STATE_FIELDS(state);
     bool restored = (state->loading | state->filling | state->restore_eras) != 0;
-    uint64_t imported = state->config.import.token;
+    uint64_t has_tail = state->config.import.token | state->config.everysec;
 
     ASSERT(state->coordinates || !state->counts);
     out[0] = state->counts        ? (state->expiring_hashes != 0 ? FORMAT_FIELDS : FORMAT_COUNTS)
@@ -197,7 +215,7 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
     for (size_t i = 0, count = state_fields(out[0]); i < count; i++)
         p = varint_store(p, *fields[i] | (fields[i] == &state->loading ? 2 * state->filling : 0));
     if ((state->config.maxmemory | state->config.policy | state->config.events | state->evicted |
-         state->count_phase | state->announced_bits | state->config.max_staleness_ms | imported) !=
+         state->count_phase | state->announced_bits | state->config.max_staleness_ms | has_tail) !=
         0) {
         const uint64_t *const optional[] = OPTIONAL_FIELDS(state);
 
@@ -205,23 +223,23 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
         for (size_t i = 0; i < sizeof optional / sizeof *optional; i++)
             p = varint_store(p, *optional[i]);
     }
-    if ((state->announced_bits | state->config.max_staleness_ms | imported) != 0) {
+    if ((state->announced_bits | state->config.max_staleness_ms | has_tail) != 0) {
         const uint64_t *const shards[] = SHARD_FIELDS(state);
 
         for (size_t i = 0; i < sizeof shards / sizeof *shards; i++)
             p = varint_store(p, *shards[i]);
-        if ((state->config.max_staleness_ms | state->splitting | imported) != 0)
+        if ((state->config.max_staleness_ms | state->splitting | has_tail) != 0)
             p = varint_store(p, state->config.max_staleness_ms);
     }
-    if ((state->splitting | imported) != 0) {
+    if ((state->splitting | has_tail) != 0) {
         const uint64_t *const split[] = SPLIT_FIELDS(state);
 
         ASSERT(state->announced_bits != 0 || state->splitting == 0);
         for (size_t i = 0; i < sizeof split / sizeof *split; i++)
             p = varint_store(p, *split[i]);
     }
-    if (imported != 0)
-        p += data_import_pack(&state->config.import, p).len;
+    if (has_tail != 0)
+        p += data_row_pack_config_tail(&state->config, p).len;
     return (size_t)(p - out);
 }
 
@@ -264,7 +282,7 @@ int data_row_decode_state(struct slice value, struct data_state *state)
     if (p != end && p != NULL && state->counts) {
         struct slice rest = slice_of(p, (size_t)(end - p));
 
-        p = data_import_unpack(&rest, &state->config.import) ? rest.data : NULL;
+        p = data_row_unpack_config_tail(&rest, &state->config) ? rest.data : NULL;
     }
     return p == end && state_is_valid(state) ? 0 : -ERR_CORRUPT;
 }

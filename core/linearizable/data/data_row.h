@@ -30,6 +30,7 @@
  *   shard_bits, ordered, announced_bits and attempt. One with max-staleness has all ten, and then max_staleness_ms.
  * A shard that takes part in a split has all eleven, and then splitting, foreign_keys and foreign_expiring.
  * A database that has followed a Redis has all fourteen, and then the record data_import.
+ * One with durability everysec has that record in any case, and then the varint 1. That needs PROTOCOL_EVERYSEC.
  * The varint loading also holds 2 * filling, which needs PROTOCOL_ROW_BATCHES.
  *
  * HEAD. One row per user key.
@@ -109,7 +110,7 @@
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 30 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 31 * VARINT_MAX)
 #define DATA_HEAD_MAX  (1 + 10 * VARINT_MAX)
 
 enum data_space {
@@ -191,8 +192,15 @@ struct data_config {
     uint64_t policy;           /* enum data_policy */
     uint64_t events;           /* notify-keyspace-events (data_event.h) */
     uint64_t max_staleness_ms; /* of reads from followers; 0: they serve none */
+    uint64_t everysec;         /* 1: writes wait for no sync (group_everysec.h) */
     struct data_import import; /* backups lack it */
 };
+
+/* The state row and the shards' records end with these fields, as far as they are in use. */
+#define DATA_CONFIG_TAIL_MAX (VARINT_RECORD_MAX(data_import) + 1)
+struct slice data_row_pack_config_tail(const struct data_config *config,
+                                       uint8_t out[DATA_CONFIG_TAIL_MAX]);
+bool data_row_unpack_config_tail(struct slice *rest, struct data_config *config);
 
 /* What data_state.bytes still lacks. */
 enum data_count_phase {

@@ -68,11 +68,10 @@ static void set_settings(struct install *in, struct slice value)
     struct data_state *state = &in->txn->state;
     struct shard_settings s;
 
-    if (!shard_settings_unpack(&value, &s) ||
-        (value.len > 0 && !data_import_unpack(&value, &s.config.import)) || !state->counts ||
-        s.config.policy >= DATA_POLICY_COUNT || s.announced_bits > LIMIT_SHARD_BITS ||
-        s.shard_bits > s.announced_bits || s.ordered > 1 || s.attempt >= DATA_ERAS ||
-        (s.seed != state->seed && state->keys > 0)) {
+    if (!shard_settings_unpack(&value, &s) || !data_row_unpack_config_tail(&value, &s.config) ||
+        !state->counts || s.config.policy >= DATA_POLICY_COUNT ||
+        s.announced_bits > LIMIT_SHARD_BITS || s.shard_bits > s.announced_bits || s.ordered > 1 ||
+        s.attempt >= DATA_ERAS || (s.seed != state->seed && state->keys > 0)) {
         malformed(in);
         return;
     }

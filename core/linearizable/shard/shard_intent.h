@@ -6,7 +6,7 @@
  *
  *   change     rest of the key           value
  *   FLUSH      1 if keys changed before  the seed(8, little-endian)
- *   SETTINGS                             the varints of struct shard_settings, and any data_import
+ *   SETTINGS                             the varints of struct shard_settings, and data_row_pack_config_tail()
  *   SCRIPT     the row's key             its value
  *   ELEMENT    reference(8) suffix       the row's value; or the effect is a delete
  *   DISCARD    generation(8)             empty

@@ -131,10 +131,12 @@ static void lock(const struct shard_call *c)
         grant.goal = data_split_load(txn).goal;
     }
     resp_raw(c->reply, bytes, shard_grant_pack(&grant, bytes).len);
-    if ((state->expiring_hashes | grant.config.import.token) != 0)
+    size_t tail_len = data_row_pack_config_tail(&grant.config, bytes).len;
+
+    if ((state->expiring_hashes | tail_len) != 0)
         shard_answer_number(c->reply, state->expiring_hashes);
-    if (grant.config.import.token != 0)
-        resp_raw(c->reply, bytes, data_import_pack(&grant.config.import, bytes).len);
+    if (tail_len > 0)
+        resp_raw(c->reply, bytes, tail_len);
     /* An execution that is undone has shown the coordinator nothing, so it does not fix the time. */
     if (txn->error == 0 && c->b->cold.misses == 0)
         c->b->owner->time_ms = state->time_ms;

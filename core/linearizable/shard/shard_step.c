@@ -325,7 +325,7 @@ static bool on_grant(struct shard_txn *t, struct shard_participant *participant,
             return false;
     if (!shard_grant_unpack(&rest, &grant) || !is_valid(&grant) ||
         (rest.len > 0 && !varint_take(&rest, &grant.expiring_hashes)) ||
-        (rest.len > 0 && !data_import_unpack(&rest, &grant.config.import)))
+        !data_row_unpack_config_tail(&rest, &grant.config))
         return false;
     /* The counts are those of the moment at which the whole shard was locked. */
     if (!participant->has_all)

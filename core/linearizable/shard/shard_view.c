@@ -557,5 +557,6 @@ void shard_view_begin(struct shard_txn *t)
         .execution_ns = s->host.execution_ns,
         .track = t->lock_flags & SHARD_TRACKS ? track : NULL,
         .packs = ring_protocol(s->view) >= PROTOCOL_PACKED_ITEMS,
+        .allows_everysec = ring_protocol(s->view) >= PROTOCOL_EVERYSEC,
         .remote = &remote};
 }

@@ -40,11 +40,12 @@ void shard_writes_add_record(struct data_txn *txn, struct shard_participant *par
 void shard_writes_add_settings(struct data_txn *txn, struct shard_participant *participant,
                                const struct shard_settings *settings)
 {
+    uint8_t tail[DATA_CONFIG_TAIL_MAX];
     const struct slice records[] = {VARINT_RECORD_BYTES(shard_settings, settings),
-                                    VARINT_RECORD_BYTES(data_import, &settings->config.import)};
+                                    data_row_pack_config_tail(&settings->config, tail)};
 
     shard_writes_add(txn, participant, SHARD_CHANGE_SETTINGS, slice_str(""), records,
-                     settings->config.import.token != 0 ? 2 : 1);
+                     records[1].len > 0 ? 2 : 1);
 }
 
 static struct shard_participant *participant_of(struct data_txn *txn, struct slice name)

@@ -291,6 +291,7 @@ static bool load_config(struct data_txn *txn, struct slice bytes)
 
     if (!data_config_decode(bytes, &config))
         return false;
+    config.everysec &= txn->keyspace->allows_everysec;
     if (txn->state.counts)
         txn->state.config = config;
     return true;

@@ -44,7 +44,7 @@ def check_hashes(r):
         equal(r("HPEXPIRETIME", name, "FIELDS", size, *range(size)), [expiry_of(i) for i in range(size)], name)
     count = r("DBSIZE")
     eventually("INFO counts the hashes", lambda: r.info("keyspace").get("db2", "").endswith(f",subexpiry={count}"))
-    equal(r("CW.DATABASE", "INFO")[-2:], [b"subexpiry", count])
+    equal(r("CW.DATABASE", "INFO")[-4:-2], [b"subexpiry", count])
 
 
 def changes_since(r, revision):

@@ -261,6 +261,26 @@ static void settings_change_all_or_none_and_survive_a_flush(void **state)
     assert_int_equal(db.txn.state.config.policy, DATA_ALLKEYS_LFU);
 }
 
+static void durability_waits_for_the_upgrade_and_is_part_of_a_backup(void **state)
+{
+    uint8_t bytes[DATA_CONFIG_BYTES];
+    struct data_config restored;
+
+    (void)state;
+    assert_non_null(strstr(run("CW.DATABASE SET durability everysec"), "finish the upgrade"));
+    expect("CW.DATABASE SET durability always", "+OK");
+    assert_int_equal(db.leader.count, 0);
+    db.leader.keyspace.allows_everysec = true;
+    assert_non_null(strstr(run("CW.DATABASE SET durability never"), "always or everysec"));
+    expect("CW.DATABASE SET durability EverySec", "+OK");
+    expect("FLUSHDB", "+OK");
+    assert_non_null(strstr(run("CW.DATABASE INFO"), "everysec"));
+    assert_true(data_config_decode(data_config_encode(&db.txn.state.config, bytes), &restored));
+    assert_memory_equal(&restored, &(struct data_config){.everysec = 1}, sizeof restored);
+    expect("CW.DATABASE SET durability always", "+OK");
+    assert_non_null(strstr(run("CW.DATABASE INFO"), "always"));
+}
+
 static void the_table_of_recency_is_bounded_and_keeps_its_entries_when_it_grows(void **state)
 {
     struct data_recency r = {0};
@@ -294,6 +314,7 @@ int main(void)
         LEADER_TEST(a_lower_bound_is_reached_in_steps_and_breaks_a_watch),
         LEADER_TEST(a_watch_notices_a_key_that_was_created_and_evicted_much_later),
         LEADER_TEST(settings_change_all_or_none_and_survive_a_flush),
+        LEADER_TEST(durability_waits_for_the_upgrade_and_is_part_of_a_backup),
         LEADER_TEST(the_table_of_recency_is_bounded_and_keeps_its_entries_when_it_grows),
     };
 

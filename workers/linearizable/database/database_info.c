@@ -56,11 +56,12 @@ bool database_info_parse(struct slice rest, struct database_info *info)
 {
     bool valid = resp_split_array(&rest, &(uint64_t){0});
 
-    for (enum data_config_key key = 0; valid && key < DATA_CONFIG_KEYS; key++)
+    for (enum data_config_key key = 0; valid && key < DATA_CONFIG_COMMON_KEYS; key++)
         valid = take_setting(&rest, key, &info->config);
     return valid && take_number(&rest, &info->bytes) && take_number(&rest, &info->evicted) &&
            take_number(&rest, &(uint64_t){0}) && take_number(&rest, &info->keys) &&
-           take_number(&rest, &info->expiring) && take_number(&rest, &info->expiring_hashes);
+           take_number(&rest, &info->expiring) && take_number(&rest, &info->expiring_hashes) &&
+           (rest.len == 0 || take_setting(&rest, DATA_CONFIG_DURABILITY, &info->config));
 }
 
 static void add_numbers(struct database_info *sum, const struct database_info *shard)

@@ -206,6 +206,7 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
                                   .put_batch = put_batch,
                                   .delete_span = delete_span,
                                   .packs = ring_protocol(s->view) >= PROTOCOL_PACKED_ITEMS,
+                                  .allows_everysec = ring_protocol(s->view) >= PROTOCOL_EVERYSEC,
                                   .shared = &b->shared};
 }
 
