@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/search.h"
 #include "base/varint.h"
+#include "core/linearizable/group/group_fragment.h"
 #include "store/group/disk_shared.h"
 
 #include <stdlib.h>
@@ -310,6 +311,8 @@ int disk_log_append(struct disk_log *l, const struct raft_entry *entry)
     store_le32(offset_of_entry(b, b->count), b->bytes);
     count_record(l, b, len);
     count_entry(l, b, entry);
+    if (!group_fragment_skips_sync(entry))
+        l->strict_end = l->end;
     l->stats->entries++;
     return 0;
 }
@@ -324,7 +327,7 @@ void disk_log_save(struct disk_log *l, const struct disk_state *state)
         l->error = -ERR_NOMEM;
     else
         write_state(l, b);
-    l->state_end = l->end;
+    l->strict_end = l->state_end = l->end;
     ASSERT(l->error != 0 || l->synced < l->state_end);
 }
 

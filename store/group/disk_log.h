@@ -28,6 +28,7 @@ enum {
     DISK_LOAD_BLOCKS = 8, /* in one load job */
     DISK_INDEXED_SEGMENTS =
         16, /* so many of the newest are not collapsed, and so many of those last read */
+    DISK_STALL_US = 2000000, /* a sync that takes so long has stalled */
     DISK_NO_SLOT = -1
 };
 
@@ -116,9 +117,12 @@ struct disk_log {
     uint64_t state_end;   /* the position after the last state record */
     uint64_t stored; /* up to here the segments are synced, and beyond it only the commit log */
     uint64_t sync_wanted, store_wanted;
-    int error;          /* the log cannot be used any more */
-    uint64_t retry_us;  /* of the last write, which found the disk full; otherwise 0 */
-    uint64_t upkeep_us; /* no upkeep job starts before this, after an error */
+    uint64_t
+        strict_end; /* the position after the last record that must not be acknowledged early */
+    uint64_t written, sync_due_us; /* of the records that were */
+    int error;                     /* the log cannot be used any more */
+    uint64_t retry_us;             /* of the last write, which found the disk full; otherwise 0 */
+    uint64_t upkeep_us;            /* no upkeep job starts before this, after an error */
 
     struct disk_spare {
         uint64_t bytes; /* 0: there is no file, or a job is making it */
@@ -268,6 +272,20 @@ bool disk_log_busy(const struct disk_log *l);
 /* Do the existing files have room for a record of `len` bytes, and for `reserve` more? */
 bool disk_log_fits(const struct disk_log *l, uint64_t len, uint64_t reserve);
 uint64_t disk_log_file_bytes(const struct disk_log *l);
+
+/* Before the sync (disk_log_early.c). */
+
+/* Raft may take the records up to this position for synced. */
+static inline uint64_t disk_log_acknowledged(const struct disk_log *l)
+{
+    return l->written > l->synced ? l->written : l->synced;
+}
+
+/* Raise that position to the end of the log without a sync, if that is allowed. Returns whether it has. */
+bool disk_log_write_early(struct disk_log *l);
+
+/* Start the sync of such records if it is due. Returns when to call it again. */
+uint64_t disk_log_sync_early_writes(struct disk_log *l, uint64_t now_us);
 
 /* Old entries (disk_log_load.c). */
 

@@ -6,8 +6,14 @@
 #include "base/varint.h"
 
 enum { TYPE_STATE = 1, TYPE_ENTRY = 2 };
-enum { FLAG_ROWS_EXIST = 1, FLAG_ROWS_DAMAGED = 2 };
-enum { POINT_BYTES = 24, STATE_FIXED = DISK_STATE_MAX - DISK_BASE_MAX };
+enum {
+    FLAG_ROWS_EXIST = 1,
+    FLAG_ROWS_DAMAGED = 2,
+    FLAG_LOST_POWER = 4,
+    FLAG_EXTENDED = 8,
+    FLAGS = 15
+};
+enum { POINT_BYTES = 24 };
 
 static uint64_t take(const uint8_t **p)
 {
@@ -71,6 +77,7 @@ int disk_record_decode_base(struct slice bytes, struct raft_base *out)
 size_t disk_record_encode_state(const struct disk_state *state, const struct disk_place *place,
                                 uint8_t out[DISK_STATE_MAX])
 {
+    const bool is_extended = (state->marker | state->vote.pledge) != 0;
     const uint64_t numbers[] = {
         DISK_VERSION,
         place->founding,
@@ -85,13 +92,16 @@ size_t disk_record_encode_state(const struct disk_state *state, const struct dis
         state->rows,
         state->origin,
         state->complete,
-        (state->rows_exist ? FLAG_ROWS_EXIST : 0) | (state->rows_damaged ? FLAG_ROWS_DAMAGED : 0),
+        (state->rows_exist ? FLAG_ROWS_EXIST : 0) | (state->rows_damaged ? FLAG_ROWS_DAMAGED : 0) |
+            (state->lost_power ? FLAG_LOST_POWER : 0) | (is_extended ? FLAG_EXTENDED : 0),
     };
     uint8_t *p = out + DISK_RECORD_HEAD;
 
-    static_assert(DISK_RECORD_HEAD + sizeof numbers == STATE_FIXED, "see DISK_STATE_MAX");
+    static_assert(DISK_RECORD_HEAD + sizeof numbers == DISK_STATE_FIXED, "see DISK_STATE_MAX");
     for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++)
         p = store_le64(p, numbers[i]);
+    if (is_extended)
+        p = store_le64(store_le64(p, state->marker), state->vote.pledge);
     return disk_record_finish(out, p + disk_record_encode_base(&state->base, p), TYPE_STATE);
 }
 
@@ -101,7 +111,7 @@ int disk_record_decode_state(const uint8_t *record, struct disk_state *state,
     const uint8_t *p = record + DISK_RECORD_HEAD;
     size_t len = disk_record_length(record);
 
-    if (load_le32(record + 12) != TYPE_STATE || len < STATE_FIXED || take(&p) != DISK_VERSION)
+    if (load_le32(record + 12) != TYPE_STATE || len < DISK_STATE_FIXED || take(&p) != DISK_VERSION)
         return -ERR_VERSION;
     place->founding = take(&p);
     place->segment = take(&p);
@@ -119,8 +129,12 @@ int disk_record_decode_state(const uint8_t *record, struct disk_state *state,
 
     state->rows_exist = flags & FLAG_ROWS_EXIST;
     state->rows_damaged = flags & FLAG_ROWS_DAMAGED;
-    if (flags & ~(uint64_t)(FLAG_ROWS_EXIST | FLAG_ROWS_DAMAGED) ||
-        disk_record_decode_base(slice_of(p, len - STATE_FIXED), &state->base) != 0)
+    state->lost_power = flags & FLAG_LOST_POWER;
+    if (flags > FLAGS || (flags & FLAG_EXTENDED && len < DISK_STATE_FIXED + 2 * 8))
+        return -ERR_VERSION;
+    state->marker = flags & FLAG_EXTENDED ? take(&p) : 0;
+    state->vote.pledge = flags & FLAG_EXTENDED ? take(&p) : 0;
+    if (disk_record_decode_base(slice_of(p, len - (size_t)(p - record)), &state->base) != 0)
         return -ERR_VERSION;
     return 0;
 }

@@ -3,8 +3,10 @@
  *   record   checksum(8) length(4) type(4), then `length` bytes
  *   entry    index(8) term(8) time_ms(8) kind(1) data
  *   state    version(8) founding(8) segment(8) previous(8) salt(8) last_index(8)
- *            voter(8) era(8) term(8) voted_for(8) rows(8) origin(8) complete(8) flags(8) base
+ *            voter(8) era(8) term(8) voted_for(8) rows(8) origin(8) complete(8) flags(8) [marker(8) pledge(8)] base
  *   base     index(8) term(8) time_ms(8), then the configuration unless the index is 0
+ *
+ * A flag says whether the two fields in brackets are there. Only a database that has had durability everysec needs them.
  *
  * A checksum covers the rest of its record, and is seeded with the checksum of the record before it.
  * Each segment begins with a state record whose seed is 0. The salt is random. So bytes that a recycled
@@ -19,7 +21,8 @@ enum {
     DISK_VERSION = 1, /* of all files of a replica */
     DISK_ENTRY_HEAD = DISK_RECORD_HEAD + 25,
     DISK_BASE_MAX = 24 + RAFT_CONFIG_BYTES,
-    DISK_STATE_MAX = DISK_RECORD_HEAD + 14 * 8 + DISK_BASE_MAX,
+    DISK_STATE_FIXED = DISK_RECORD_HEAD + 14 * 8,
+    DISK_STATE_MAX = DISK_STATE_FIXED + 2 * 8 + DISK_BASE_MAX,
     DISK_RECORD_MAX = DISK_ENTRY_HEAD + LIMIT_RAFT_ENTRY
 };
 
@@ -34,6 +37,8 @@ struct disk_state {
     uint64_t complete; /* their complete index at that time */
     bool rows_exist;   /* they were not empty at that time */
     bool rows_damaged;
+    uint64_t marker; /* see core/linearizable/group/group_everysec.h */
+    bool lost_power; /* as in struct group_disk */
 };
 
 /* Where a state record belongs. */

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "base/shell.h"
+#include "core/linearizable/group/group_everysec.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/identity.h"
 #include "store/group/disk_former_vote.h"
@@ -21,6 +22,7 @@ struct findings {
     struct disk_state state; /* to be stored */
     const char *renew;       /* why the replica needs a new voter id, or NULL */
     bool only_copy;          /* the only reason for that is that the directory is a copy */
+    bool only_power_cut;     /* or that it has lost power with entries that it had not synced */
     bool log_damaged, shared_log_damaged;
 };
 
@@ -154,6 +156,12 @@ static void judge_log(struct disk_replica *r, struct findings *f)
                              (struct identity){now->inode, now->birth_ns});
     if (f->only_copy)
         f->renew = "its directory is a copy (see clockwised --moved)";
+    if (!group_everysec_lost_power(f->state.marker, r->store->conf.boot))
+        return;
+    f->only_copy = false;
+    f->only_power_cut = f->renew == NULL;
+    if (f->only_power_cut)
+        f->renew = "its machine has stopped while the database had durability everysec";
 }
 
 static int new_rows(struct disk_replica *r, uint64_t id)
@@ -236,9 +244,9 @@ static void join_log_and_rows(struct disk_replica *r, struct findings *f)
     ASSERT(r->damaged || index >= state->base.point.index);
     if (continues && missing <= state->base.point.index)
         return;
-    f->only_copy = false;
-    if (f->renew == NULL)
+    if (f->renew == NULL || f->only_power_cut)
         f->renew = "its log is older than its rows";
+    f->only_copy = f->only_power_cut = false;
     if (!continues)
         state->last_index = index;
     if (raft_config_newer(&at->config, &state->base.config))
@@ -275,6 +283,7 @@ static void choose_voter(struct disk_replica *r, struct findings *f)
     if (f->renew != NULL) {
         f->state.vote.voter = rand_id();
         f->state.vote.voted_for = 0;
+        f->state.lost_power = f->only_power_cut;
         if (f->only_copy)
             disk_former_vote_save(r->dir, &former, &f->state);
     } else if (identity_adoption_of(r->store->data_dir, control) == IDENTITY_MOVED_LATE &&
@@ -302,6 +311,7 @@ static int store_state(struct disk_replica *r, struct findings *f)
     if (f->log_damaged)
         disk_dir_copy_log(r->store->data_dir, r->group, first_entry_to_salvage(r));
     choose_voter(r, f);
+    f->state.marker = 0;
     disk_log_save(&r->log, &f->state);
     int err = disk_log_sync_now(&r->log);
 
@@ -310,9 +320,11 @@ static int store_state(struct disk_replica *r, struct findings *f)
     if (err != 0 || f->renew == NULL)
         return err;
     log_warn("%s: the replica in %s takes a new voter id, because %s; it votes "
-             "again once a leader has added it, or after clockwise cluster force-recover. "
-             "If the only replica is damaged, run clockwise salvage first",
-             group_name(r->group).text, r->dir, f->renew);
+             "again once a leader has added it%s",
+             group_name(r->group).text, r->dir, f->renew,
+             f->only_power_cut ? ""
+                               : ", or after clockwise cluster force-recover. "
+                                 "If the only replica is damaged, run clockwise salvage first");
     ASSERT(r->log.synced == r->log.end && r->log.state.vote.voter == f->state.vote.voter);
     r->renewed = true;
     journal_guard_clear(&r->log.guard);
@@ -379,9 +391,12 @@ void disk_recover_close(struct disk_replica *r)
     ASSERT(r->life == DISK_CLOSING && !disk_replica_busy(r));
     uint32_t failover = raft_era_failover(r->log.state.vote.era);
     uint64_t last_index = r->log.state.last_index;
-    int err =
-        r->closing == GROUP_CLOSE_DELETE || r->log.error != 0 ? 0 : disk_log_sync_now(&r->log);
+    int err = 0;
 
+    if (r->closing != GROUP_CLOSE_DELETE && r->log.error == 0) {
+        disk_replica_set_marker(r, 0);
+        err = disk_log_sync_now(&r->log);
+    }
     release(r);
     /* After an error the replica may still need the commit log. */
     if (r->closing == GROUP_CLOSE_SUPERSEDED)

@@ -6,7 +6,7 @@
 #include "base/err.h"
 #include "base/log.h"
 #include "core/linearizable/data/data_row.h"
-#include "core/linearizable/group/group_fragment.h"
+#include "core/linearizable/group/group_everysec.h"
 #include "core/linearizable/group/group_name.h"
 #include "store/fs/reserve.h"
 #include "store/group/disk_span.h"
@@ -23,7 +23,6 @@ enum {
     WATCHED_BYTES = 8 << 20, /* an idle replica of this size goes on measuring the free space */
     IDLE_FLUSH_ROWS = 256,   /* so many changed rows are worth a flush once the replica is idle */
     TRIM_US = 1000,
-    STALL_US = 2000000,
     PROBE_US = 1000000,
     THROTTLED_PROBE_US = 50000,
     IDLE_PROBE_US = 6000000,
@@ -182,6 +181,16 @@ static bool puts_key(struct slice effects)
     return false;
 }
 
+void disk_replica_set_marker(struct disk_replica *r, uint64_t marker)
+{
+    if (marker == r->log.state.marker)
+        return;
+    struct disk_state state = r->log.state;
+
+    state.marker = marker;
+    disk_log_save(&r->log, &state);
+}
+
 static int append(void *context, const struct raft_entry *entry)
 {
     struct disk_replica *r = context;
@@ -199,6 +208,8 @@ static int append(void *context, const struct raft_entry *entry)
     space_take(&r->space, DISK_ENTRY_HEAD + entry->data.len);
     if (!r->log.has_keys && entry->kind == RAFT_ENTRY_DATA)
         r->log.has_keys = puts_key(group_fragment_effects(entry));
+    disk_replica_set_marker(r,
+                            group_everysec_marker(entry, r->log.state.marker, r->store->conf.boot));
     return disk_log_append(&r->log, entry);
 }
 
@@ -221,7 +232,10 @@ static void compact(void *context, const struct raft_base *base)
     ASSERT(base->point.index <= r->rows->flushed.applied.point.index);
     ASSERT(base->point.index > state.base.point.index && base->point.index <= state.last_index);
     state.base = *base;
+    uint64_t strict_end = r->log.strict_end;
+
     disk_log_save(&r->log, &state);
+    r->log.strict_end = strict_end; /* a power cut that undoes this only keeps more log */
     /* Only a sync frees the segments, and the requests that would cause one may be waiting for them. */
     if (r->space.admission != SPACE_OPEN)
         disk_log_sync(&r->log);
@@ -249,9 +263,11 @@ static void describe(void *context, uint64_t index, struct raft_entry *out)
 static void settle_marks(struct disk_replica *r)
 {
     ASSERT(r->in_flight.position <= r->newest.position && r->newest.position <= r->log.end);
-    if (r->in_flight.position > r->log.synced)
+    uint64_t position = disk_log_acknowledged(&r->log);
+
+    if (r->in_flight.position > position)
         return;
-    r->synced = r->newest.position <= r->log.synced ? r->newest.mark : r->in_flight.mark;
+    r->synced = r->newest.position <= position ? r->newest.mark : r->in_flight.mark;
     r->in_flight = r->newest;
 }
 
@@ -263,21 +279,28 @@ static void set_timer(struct disk_replica *r, uint64_t at_us)
     disk_jobs_timer(r->store->jobs, at_us);
 }
 
-static void sync_log(void *context, struct raft_mark mark)
+static bool sync_log(void *context, struct raft_mark mark)
 {
     struct disk_replica *r = context;
 
     ASSERT(is_open(r));
     r->newest = (struct disk_mark){mark, r->log.end};
+    bool is_early = r->log.state.marker != 0 && disk_log_write_early(&r->log);
+
     settle_marks(r);
+    if (is_early) {
+        set_timer(r, r->log.sync_due_us);
+        return true;
+    }
     disk_log_sync(&r->log);
     if (r->log.sync.job.busy && !r->stalled)
-        set_timer(r, r->log.sync.started_us + STALL_US);
+        set_timer(r, r->log.sync.started_us + DISK_STALL_US);
     if (r->log.synced == r->log.end || r->log.error != 0) {
         r->has_news = true;
         disk_replica_account(r);
         disk_jobs_wake(r->store->jobs);
     }
+    return false;
 }
 
 /* The rows. */
@@ -728,6 +751,9 @@ void disk_replica_advance(struct disk_replica *r)
         return;
     ASSERT(r->rows->flushed.applied.point.index <= r->rows->applied.point.index);
     ASSERT(r->damaged || r->rows->applied.point.index <= r->log.state.last_index);
+    /* These entries have waited for the sync of an earlier record, and need not wait for their own. */
+    if (r->log.state.marker != 0 && r->newest.position > disk_log_acknowledged(&r->log))
+        disk_log_write_early(&r->log);
     settle_marks(r);
     count_space(r);
     /* A refusal may rest on an old measurement, so this comes before update_space() forgets it. */
@@ -736,6 +762,7 @@ void disk_replica_advance(struct disk_replica *r)
     update_space(r, now_us);
     if (r->space.admission != SPACE_OPEN)
         due_us = advance_probe(r, now_us);
+    due_us = disk_min(due_us, disk_log_sync_early_writes(&r->log, now_us));
     due_us = disk_min(due_us, advance_idle(r, now_us));
     due_us = disk_min(due_us, plan_idle_flush(r, now_us));
     due_us = disk_min(due_us, disk_log_advance(&r->log, now_us, &r->space, is_resting(r, now_us)));
@@ -751,9 +778,9 @@ void disk_replica_advance(struct disk_replica *r)
     disk_memory_trim_cache(r);
     if (disk_memory_trim_spares(r))
         due_us = disk_min(due_us, now_us + TRIM_US);
-    r->stalled = r->log.sync.job.busy && now_us >= r->log.sync.started_us + STALL_US;
+    r->stalled = r->log.sync.job.busy && now_us >= r->log.sync.started_us + DISK_STALL_US;
     if (r->log.sync.job.busy && !r->stalled)
-        due_us = disk_min(due_us, r->log.sync.started_us + STALL_US);
+        due_us = disk_min(due_us, r->log.sync.started_us + DISK_STALL_US);
     set_timer(r, due_us);
 }
 
@@ -832,6 +859,7 @@ void disk_replica_start(struct disk_replica *r)
         .last_index = state->last_index,
         .replay_from = r->log.skipped != 0 ? r->rows->applied.point.index : 0,
         .had_keys = r->log.has_keys,
+        .lost_power = state->lost_power,
         .describe = describe,
         .admits = admits,
         .sync = sync_log,

@@ -204,6 +204,9 @@ uint64_t disk_replica_flush(const struct disk_replica *r, struct disk_rows *rows
 /* Delete these rows once the log is synced up to its present end. NULL is fine. */
 void disk_replica_retire(struct disk_replica *r, struct disk_rows *rows);
 
+/* Write the marker of core/linearizable/group/group_everysec.h to the log, unless it has that one. */
+void disk_replica_set_marker(struct disk_replica *r, uint64_t marker);
+
 /* Close the replica and open it again, for this reason. */
 void disk_replica_fail(struct disk_replica *r, const char *what, int err);
 

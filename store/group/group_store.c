@@ -48,6 +48,7 @@ int group_store_open(struct group_store **out, const struct group_store_conf *co
         .runtime_dir = conf->runtime_dir != NULL ? s->runtime_dir : NULL,
         .memory_bytes = conf->memory_bytes,
         .no_compression = conf->no_compression,
+        .boot = or_default(conf->boot, rand_id() | 1),
         .flush_age_ms = (uint32_t)or_default(conf->flush_age_ms, FLUSH_AGE_MS),
         .segment_bytes = or_default(conf->segment_bytes, SEGMENT_BYTES),
         .keep_log_bytes = or_default(conf->keep_log_bytes, KEEP_LOG_BYTES),

@@ -21,6 +21,7 @@ struct group_store_conf {
     bool no_compression;
     struct commit_area *commit_area; /* NULL: each replica syncs its own log */
     uint32_t worker, workers;        /* its place in that area */
+    uint64_t boot; /* differs after each start of the machine; 0 if that is unknown */
 
     /* 0 selects the default. Other values let a test reach the bounds. */
     uint32_t flush_age_ms;   /* rows that were applied this long ago are flushed */

@@ -10,6 +10,7 @@
 #include "base/varint.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_row.h"
+#include "core/linearizable/group/group_fragment.h"
 #include "core/protocol.h"
 #include "store/group/disk_replica.h"
 
@@ -46,6 +47,7 @@ struct rig {
     struct rig_image image;
     uint64_t applied, writes, log_needed;
     bool receiving, had_runs;
+    bool is_everysec; /* most entries need no sync */
     struct group_disk_news news;
     struct buf effects;
     void (*wrote)(struct rig *r); /* after each write; may be NULL */
@@ -95,6 +97,11 @@ static inline uint64_t rig_content(struct slice value)
     return content;
 }
 
+static inline bool rig_skips_sync(const struct rig *r, uint64_t index)
+{
+    return r->is_everysec && index % 128 < 112;
+}
+
 static inline struct raft_entry rig_entry(struct rig *r, uint64_t index, uint64_t term)
 {
     uint8_t bytes[RIG_VALUE_MAX];
@@ -102,6 +109,8 @@ static inline struct raft_entry rig_entry(struct rig *r, uint64_t index, uint64_
     struct data_effect added;
 
     buf_clear(&r->effects);
+    if (rig_skips_sync(r, index))
+        ASSERT(buf_append(&r->effects, &(uint8_t){GROUP_UNFRAGMENTED_SKIPS_SYNC}, 1) == 0);
     for (uint32_t i = 0; i < RIG_EFFECTS; i++) {
         struct rig_effect e = rig_effect(index, term, i);
         struct slice value = rig_value(e, bytes);
@@ -295,7 +304,14 @@ static inline void rig_wait(struct rig *r)
 
 static inline uint64_t rig_begin_sync(struct rig *r)
 {
-    r->disk->sync(r->context, (struct raft_mark){r->writes, r->image.last});
+    const struct raft_mark mark = {r->writes, r->image.last};
+
+    if (r->disk->sync(r->context, mark)) {
+        ASSERT(r->is_everysec);
+        r->news.synced = mark;
+        if (r->turned != NULL)
+            r->turned(r);
+    }
     return r->writes;
 }
 

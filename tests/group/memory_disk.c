@@ -5,67 +5,16 @@
 
 #include "base/err.h"
 #include "base/hash.h"
-#include "base/rand.h"
 #include "core/linearizable/data/data_effects.h"
-#include "core/linearizable/data/data_snapshot.h"
-#include "core/linearizable/group/group_fragment.h"
-#include "tests/group/memory_image.h"
+#include "core/linearizable/group/group_everysec.h"
+#include "tests/group/memory_disk_state.h"
 
 #include <stdlib.h>
 
-#define JOBS      8
-#define SNAPSHOTS LIMIT_RAFT_MEMBERS
 /* The log is discarded although a follower needs it once it is this many flushes long. */
 #define FLUSHES_KEPT 4
 #define SPAN_ROWS    64
 #define SAVED_PIECES 4 /* one in so many checkpoints survives a restart */
-
-/* A sync or a flush in the background. */
-struct job {
-    uint64_t position; /* it covers the writes before this one */
-    struct raft_mark mark;
-    struct raft_point flushed;
-};
-
-struct snapshot {
-    struct node_id to; /* zero: not open */
-    uint64_t released, pieces;
-    struct data_snapshot filter;
-    bool last;
-    struct buf window[RAFT_SNAPSHOT_WINDOW], cursors[RAFT_SNAPSHOT_WINDOW], next_key;
-    bool exact; /* all rows are read with the first piece, at `point`, and wait in `unsent` */
-    struct raft_point point;
-    struct buf unsent;
-};
-
-struct memory_disk {
-    struct group_disk interface;
-    struct memory_disk_options options;
-    struct memory_disk_faults faults;
-    struct rand rand;
-    struct image live, synced;
-    struct write *queue;
-    size_t queued, capacity;
-    uint64_t position; /* writes that have left the queue */
-
-    /* The rest is lost with the process. */
-    struct job jobs[JOBS];
-    size_t job_count;
-    bool flushing, loading, describable, between_fragments;
-    struct raft_mark mark;
-    struct raft_point flushed;
-    size_t admitted; /* 1 + the bytes that admits() has promised to the next write */
-    size_t cursor;   /* 1 + the row that seek() or next() has just returned */
-    uint8_t *lent;
-    size_t lent_len;
-    struct snapshot snapshots[SNAPSHOTS];
-    uint64_t sent_at; /* the applied index when a piece was last read */
-    struct items staged;
-    uint64_t staged_pieces;
-
-    /* A resumable snapshot survives a restart. All its rows remain, but only the checkpoint of some piece. */
-    struct buf checkpoint, saved_checkpoint;
-};
 
 /* Writes. */
 
@@ -122,6 +71,8 @@ static void perform(struct memory_disk *d, const struct write *w)
 {
     memory_image_write(&d->live, w);
     enqueue(d, w);
+    if (w->kind == APPEND ? !group_fragment_skips_sync(&w->items.at[0]->entry) : w->kind != COMPACT)
+        d->strict = d->position + d->queued;
     d->admitted = 0;
     d->describable = false;
     expire(d);
@@ -160,6 +111,10 @@ static int disk_append(void *context, const struct raft_entry *entry)
         return -ERR_DISKFULL;
     }
     memory_items_insert(&w.items, 0, memory_item_new(*entry, (struct data_row){0}));
+    uint64_t marker = group_everysec_marker(entry, d->live.marker, d->boot);
+
+    if (marker != d->live.marker)
+        perform(d, &(struct write){MARK, .index = marker});
     perform(d, &w);
     return 0;
 }
@@ -467,17 +422,27 @@ static struct job *add_job(struct memory_disk *d)
     return &d->jobs[d->job_count - 1];
 }
 
-static void disk_sync(void *context, struct raft_mark mark)
+static bool disk_sync(void *context, struct raft_mark mark)
 {
-    add_job(expire(context))->mark = mark;
+    struct memory_disk *d = expire(context);
+
+    add_job(d)->mark = mark;
+    if (d->live.marker == 0 || d->strict > d->position || d->faults.stalled || d->faults.failed)
+        return false;
+    d->written = d->position + d->queued;
+    return true;
 }
 
 static void flush_if_due(struct memory_disk *d)
 {
     struct image *live = &d->live;
 
+    /* As in the store, the rows of a snapshot soon suffice for a forced recovery. */
+    bool completes = live->marker != 0 && d->flushed.index < live->complete &&
+                     live->complete <= live->applied.index;
+
     if (d->flushing || live->damaged || d->between_fragments ||
-        live->applied.index < d->flushed.index + d->options.flush_entries)
+        (live->applied.index < d->flushed.index + d->options.flush_entries && !completes))
         return;
     if (live->applied.index > live->complete)
         live->complete = live->applied.index;
@@ -699,7 +664,7 @@ static void reload(struct memory_disk *d)
         d->live.applied = d->live.base.point;
     d->flushed = d->live.applied;
     d->mark = (struct raft_mark){0};
-    d->job_count = d->admitted = 0;
+    d->strict = d->written = d->job_count = d->admitted = 0;
     d->flushing = d->loading = d->between_fragments = false;
 }
 
@@ -709,6 +674,7 @@ struct memory_disk *memory_disk_new(const struct raft_stored *stored,
     struct memory_disk *d = allocated(calloc(1, sizeof *d));
 
     d->options = *options;
+    d->boot = 1;
     if (options->flush_entries == 0)
         d->options.flush_entries = 1024;
     if (options->piece_rows == 0)
@@ -733,6 +699,18 @@ void memory_disk_free(struct memory_disk *d)
     free(d);
 }
 
+static void remove_marker(struct memory_disk *d)
+{
+    persist(d, d->queued);
+    if (group_everysec_lost_power(d->synced.marker, d->boot)) {
+        memory_disk_renew_voter(d);
+        d->synced.lost_power = true;
+    }
+    d->synced.marker = 0;
+    d->is_everysec = true;
+    reload(d);
+}
+
 const struct group_disk *memory_disk_open(struct memory_disk *d)
 {
     const struct image *live = &d->live;
@@ -743,14 +721,19 @@ const struct group_disk *memory_disk_open(struct memory_disk *d)
         d->faults.failed = false;
     }
     reload(d);
+    if (live->marker != 0)
+        remove_marker(d);
     d->describable = true;
     d->interface = callbacks;
     d->interface.log.context = d;
-    d->interface.stored = (struct raft_stored){.vote = live->vote,
-                                               .base = live->base,
-                                               .applied = live->applied.index,
-                                               .complete = live->complete,
-                                               .damaged = live->damaged};
+    d->interface.stored =
+        (struct raft_stored){.vote = live->vote,
+                             .base = live->base,
+                             .applied = live->applied.index,
+                             .complete = live->complete,
+                             .complete_flushed = d->is_everysec && live->complete_flushed,
+                             .damaged = live->damaged};
+    d->interface.lost_power = live->lost_power;
     d->interface.last_index = last_index(live);
     return &d->interface;
 }
@@ -791,6 +774,9 @@ void memory_disk_crash(struct memory_disk *d, bool power_cut)
 
     if (rand_below(&d->rand, 2) == 0)
         kept = power_cut ? 0 : d->queued;
+    if (!power_cut && d->position + kept < d->written)
+        kept = d->written - d->position;
+    d->boot += power_cut;
     drop_writes(d, kept);
     if (power_cut)
         persist(d, kept);
@@ -812,7 +798,8 @@ void memory_disk_renew_voter(struct memory_disk *d)
 {
     ASSERT(d->queued == 0);
     d->synced.vote.voter = rand_next(&d->rand) | 1;
-    d->synced.vote.voted_for = 0;
+    d->synced.vote.voted_for = d->synced.marker = 0;
+    d->synced.lost_power = false;
     d->live.vote = d->synced.vote;
 }
 
@@ -843,6 +830,7 @@ void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory
         .last_term = last > base ? entry_of(image, last)->term : image->base.point.term,
         .applied = image->applied.index,
         .complete = image->complete,
+        .marker = image->marker,
         .damaged = image->damaged || memory_rows_damaged(&image->rows),
     };
     for (uint64_t i = last; i > base && i > out->config.index; i--)

@@ -59,7 +59,8 @@ bool memory_disk_work(struct memory_disk *d);
 
 struct memory_disk_faults *memory_disk_faults(struct memory_disk *d);
 
-/* Lose a random suffix of the unsynced writes. After a kill the rest is still unsynced. */
+/* Lose a random suffix of the unsynced writes. After a kill the rest is still unsynced, and includes all that was
+ * acknowledged early. */
 void memory_disk_crash(struct memory_disk *d, bool power_cut);
 
 /* A copy of what is synced. Give it a new voter id before you open it. */
@@ -75,7 +76,7 @@ void memory_disk_scrub(struct memory_disk *d);
 struct memory_disk_facts {
     struct raft_vote vote;
     struct raft_config config; /* the newest in the log */
-    uint64_t base_index, last_index, last_term, applied, complete;
+    uint64_t base_index, last_index, last_term, applied, complete, marker;
     bool between_fragments;
     bool damaged; /* whether the disk has noticed it or not */
 };

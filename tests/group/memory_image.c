@@ -49,7 +49,11 @@ void memory_image_write(struct image *image, const struct write *w)
         ASSERT(w->base.point.index <= image->applied.index);
         set_base(image, &w->base, true);
         break;
+    case MARK:
+        image->marker = w->index;
+        break;
     case HALF_FLUSH:
+        image->complete_flushed |= w->complete > image->complete;
         image->complete = w->complete;
         memory_rows_mix(&image->rows, &w->items, w->salt);
         break;
@@ -63,7 +67,7 @@ void memory_image_write(struct image *image, const struct write *w)
     case INSTALL:
         set_base(image, &w->base, w->keep_log);
         set_rows(image, w);
-        image->damaged = false;
+        image->damaged = image->complete_flushed = false;
         break;
     }
 }

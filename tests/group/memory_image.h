@@ -10,11 +10,12 @@ struct image {
     struct raft_base base;
     struct raft_point applied;
     uint64_t complete;
-    bool damaged;
+    uint64_t marker; /* of group_everysec.h */
+    bool damaged, lost_power, complete_flushed;
     struct items log, rows;
 };
 
-enum write_kind { VOTE, APPEND, TRUNCATE, COMPACT, HALF_FLUSH, FLUSH, DAMAGE, INSTALL };
+enum write_kind { VOTE, APPEND, TRUNCATE, COMPACT, HALF_FLUSH, FLUSH, DAMAGE, INSTALL, MARK };
 
 struct write {
     enum write_kind kind;

@@ -263,7 +263,7 @@ static void play_forgotten_shards(void)
     sharded_run_endure_disaster(sharded_run_forget_shards);
 }
 
-static void play_split(void (*split)(void))
+static void prepare_split(void)
 {
     world.bootstrapped = true;
     rings_gossip();
@@ -273,6 +273,11 @@ static void play_split(void (*split)(void))
     worker_set_timeouts(2 * LONG_TIMEOUT_MS);
     progress_await(split_run_has_preferred_driver, "the preferred node does not lead shard 0");
     split_pace_choose();
+}
+
+static void play_split(void (*split)(void))
+{
+    prepare_split();
     split();
     sharded_run_heal();
     txn_record_check();
@@ -291,6 +296,62 @@ static void play_renames(void)
 static void play_new_map(void)
 {
     play_split(split_scenes_straddle);
+}
+
+/* A database with durability everysec. */
+
+static void use_everysec(void)
+{
+    struct profile *p = &world.profile;
+
+    calm_network();
+    allow_disaster();
+    world.many_groups = false;
+    world.groups.databases = world.group_count = 2 + !world.groups.db0_linearizable;
+    p->replicas = (uint8_t[]){3, 3, 1, 3, 2, 3, 5, 4}[world.seed % 8];
+    p->clients = CLIENTS;
+    p->writes = 85;
+    p->client_ms = 60;
+    p->slice_bytes = world.seed % 3 == 0 ? 400 : 0;
+}
+
+static void play_everysec(void)
+{
+    settle();
+    everysec_play_power_cuts();
+}
+
+static void storm_everysec(void)
+{
+    struct profile *p = &world.profile;
+
+    use_everysec();
+    p->faults = faults_named("power cut") | faults_named("power cut of all nodes") |
+                faults_named("killed worker") | faults_named("false link-down notice");
+    p->loss = p->duplicates = p->delays = p->aimed = 5;
+    /* The history knows an entry as committed once it is applied, so no fault may come between its reply and that. */
+    p->slice_bytes = 0;
+    p->sync_ms = 20;
+    p->fault_ms = 700;
+}
+
+static void play_everysec_storm(void)
+{
+    settle();
+    everysec_play_storm();
+}
+
+static void play_everysec_shards(void)
+{
+    settle();
+    txn_clients_start();
+    everysec_play_shards();
+}
+
+static void play_everysec_split(void)
+{
+    prepare_split();
+    everysec_play_split();
 }
 
 /* Data centres. */
@@ -341,6 +402,10 @@ static const struct scene scenes[] = {
     {"carry-over", SCENE_SHARDS, play_carry_over, NULL},
     {"renames", SCENE_SHARDS, play_renames, NULL},
     {"new-map", SCENE_SHARDS, play_new_map, split_twice},
+    {"everysec", 0, play_everysec, use_everysec},
+    {"everysec-storm", 0, play_everysec_storm, storm_everysec},
+    {"everysec-shards", SCENE_SHARDS, play_everysec_shards, allow_disaster},
+    {"everysec-split", SCENE_SHARDS, play_everysec_split, allow_disaster},
     {"placement-moves", SCENE_DATACENTERS, play_moves, NULL},
     {"hiccup", SCENE_DATACENTERS, play_hiccup, NULL},
     {"sharded-failover", SCENE_DATACENTERS | SCENE_SHARDS, play_failover, NULL},

@@ -29,4 +29,12 @@ void late_messages_answer(void);
 void late_messages_request(void);
 void late_messages_unlogged_replies(void);
 
+/* everysec.c. A scene needs a healthy cluster. */
+struct worker;
+void everysec_on_new_era(struct worker *w, uint32_t group);
+void everysec_play_power_cuts(void);
+void everysec_play_storm(void);
+void everysec_play_shards(void);
+void everysec_play_split(void); /* before any split */
+
 #endif

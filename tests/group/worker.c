@@ -11,6 +11,7 @@
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "tests/group/archives/archives.h"
+#include "tests/group/scenes.h"
 #include "tests/raft/timeline.h"
 
 #include <stdlib.h>
@@ -253,11 +254,14 @@ static void host_event(void *context, struct group_id group, enum group_event ev
                                         "learns of a split",
                                         "has a request wait for a lock",
                                         "gets a read served by a replica",
-                                        "passes a read to the leader"};
+                                        "passes a read to the leader",
+                                        "starts an era after a power cut"};
     struct worker *w = context;
 
     LOG("%d.%u, group %u: %s", w->node->number, w->index, group.number,
         event < sizeof names / sizeof *names ? names[event] : "reports an event");
+    if (event == GROUP_EVENT_REVIVED)
+        everysec_on_new_era(w, group.number);
     if (event == GROUP_EVENT_RELOADED)
         follower_clients_aim(w);
     if (event == GROUP_EVENT_LEADS && chance(world.profile.revivals))

@@ -51,6 +51,8 @@ struct group_disk {
     uint64_t last_index;
     uint64_t replay_from; /* 0, or stored.applied if raft_replay() needs no earlier entry */
     bool had_keys;        /* the rows, or entries that are not applied yet, may hold keys */
+    bool
+        lost_power; /* it has this voter id because of rule 4 of group_everysec.h, and for no other reason */
 
     /* Describe a stored entry for raft_replay(). Only a configuration entry has data. Valid for the
      * indexes above, until the first write or turn(). It reads only memory. */
@@ -61,8 +63,9 @@ struct group_disk {
      * -ERR_DISKFULL, or -ERR_NOMEM. append() itself always may use the reserve. */
     int (*admits)(void *context, size_t bytes, bool frees);
 
-    /* Start to sync all writes so far. turn() reports the mark when that is done. */
-    void (*sync)(void *context, struct raft_mark mark);
+    /* Start to sync all writes so far. turn() reports the mark when that is done. Returns true if the mark already counts
+     * as synced, by rule 2 of group_everysec.h. No group_set_wake() follows then. */
+    bool (*sync)(void *context, struct raft_mark mark);
 
     /* Apply the next committed entry, of any kind, to the rows. The data of a RAFT_ENTRY_DATA are described
      * in core/linearizable/group/group_fragment.h, and may be what entry_at() has just returned. A fragment is passed only if

@@ -5,6 +5,8 @@
  *
  *   fragment   0x80 (first), 0x81 (middle) or 0x82 (last), then effects
  *
+ * An entry that need not wait for a sync (group_everysec.h) has 4 added to that byte, or begins with 0x87 if it is no fragment.
+ *
  * Only configuration entries may lie between the fragments of a batch. Any other entry before the last fragment
  * aborts the batch, and then none of its fragments has an effect.
  *
@@ -22,9 +24,21 @@ enum group_fragment {
     GROUP_FRAGMENT_LAST
 };
 
+enum { GROUP_FRAGMENT_SKIPS_SYNC = 4, GROUP_UNFRAGMENTED_SKIPS_SYNC = 0x87 };
+
+static inline uint8_t group_fragment_first_byte(const struct raft_entry *entry)
+{
+    return entry->kind == RAFT_ENTRY_DATA && entry->data.len > 0 ? entry->data.data[0] : 0;
+}
+
+static inline bool group_fragment_skips_sync(const struct raft_entry *entry)
+{
+    return (group_fragment_first_byte(entry) | 3) == GROUP_UNFRAGMENTED_SKIPS_SYNC;
+}
+
 static inline enum group_fragment group_fragment_of(const struct raft_entry *entry)
 {
-    uint8_t mark = entry->kind == RAFT_ENTRY_DATA && entry->data.len > 0 ? entry->data.data[0] : 0;
+    uint8_t mark = group_fragment_first_byte(entry) & ~GROUP_FRAGMENT_SKIPS_SYNC;
 
     return mark >= GROUP_FRAGMENT_FIRST && mark <= GROUP_FRAGMENT_LAST ? mark : GROUP_FRAGMENT_NONE;
 }
@@ -39,7 +53,7 @@ static inline bool group_fragment_continues(const struct raft_entry *entry)
 /* The effects of any RAFT_ENTRY_DATA. */
 static inline struct slice group_fragment_effects(const struct raft_entry *entry)
 {
-    return group_fragment_of(entry) == GROUP_FRAGMENT_NONE
+    return group_fragment_of(entry) == GROUP_FRAGMENT_NONE && !group_fragment_skips_sync(entry)
                ? entry->data
                : slice_of(entry->data.data + 1, entry->data.len - 1);
 }

@@ -51,7 +51,8 @@ enum group_event {
     GROUP_EVENT_SPLIT,        /* of shard 0: group_set_shards() is ahead of the view */
     GROUP_EVENT_LOCKED,       /* as the leader, it has a request wait for a lock */
     GROUP_EVENT_REPLICA_READ, /* a replica has served a read of this worker (group_reader.h) */
-    GROUP_EVENT_READ_PASSED   /* none has, so this worker passes the read to the leader */
+    GROUP_EVENT_READ_PASSED,  /* none has, so this worker passes the read to the leader */
+    GROUP_EVENT_REVIVED       /* it starts a new era, because power cuts have ended the last one */
 };
 
 /* The time that event loops have been busy so far. */

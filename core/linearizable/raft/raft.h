@@ -209,6 +209,11 @@ int raft_transfer(struct raft *r, const struct node_id *to);
  * -ERR_INVAL: the rank is too low. -ERR_CORRUPT: not recoverable. Or the append callback's error. */
 int raft_force_recover(struct raft *r, uint32_t rank);
 
+/* Store a number with the vote, unless there is one. It says whom the host lets force the recovery of this era, and stays until
+ * this replica does so. Raft does not use it. The second function returns it once it is on disk, and otherwise 0. */
+void raft_pledge(struct raft *r, uint64_t pledge);
+uint64_t raft_synced_pledge(const struct raft *r);
+
 /* 0 in an empty replica that has had no message. */
 uint64_t raft_era(const struct raft *r);
 

@@ -382,6 +382,20 @@ bool raft_change_recoverable(const struct raft *r)
            r->vote.term + 2 < RAFT_NUMBER_LIMIT;
 }
 
+void raft_pledge(struct raft *r, uint64_t pledge)
+{
+    raft_check(r);
+    if (r->vote.pledge != 0 || r->vote.era == 0 || r->end != RAFT_RUNNING)
+        return;
+    r->vote.pledge = pledge;
+    raft_log_save_vote(r);
+}
+
+uint64_t raft_synced_pledge(const struct raft *r)
+{
+    return raft_log_vote_synced(r) ? r->vote.pledge : 0;
+}
+
 /* The configuration entry carries the era, so that one write changes members and era together. */
 int raft_force_recover(struct raft *r, uint32_t rank)
 {
@@ -404,6 +418,7 @@ int raft_force_recover(struct raft *r, uint32_t rank)
         r->vote.era = next.era;
         next.index = 1;
     }
+    r->vote.pledge = 0;
     raft_elect_enter_term(r, r->vote.term + 1);
     int err = 0;
 

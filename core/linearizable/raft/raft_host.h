@@ -28,6 +28,7 @@ struct raft_vote {
     uint64_t era; /* 0 in an empty replica, which adopts the first era it hears of */
     uint64_t term;
     uint64_t voted_for; /* a voter id, or 0 */
+    uint64_t pledge;    /* see raft_pledge() */
 };
 
 /* What replaces the discarded start of the log. All zero in an empty replica. */

@@ -222,6 +222,8 @@ void shard_participant_end(struct group_batch *b, bool stays)
     b->owner = NULL;
     if (!stays)
         return;
+    /* A power cut must not leave the shards with different settings or maps. */
+    b->needs_sync |= (owner->held & SHARD_WRITES_ALL) != 0;
     switch (b->step) {
     case SHARD_LOCK:
     case SHARD_FETCH:

@@ -213,7 +213,7 @@ static void an_unknown_record_is_no_torn_tail(void **state)
             disk_record_encode_entry(
                 &(struct raft_entry){.index = 2, .term = 1, .kind = RAFT_ENTRY_CONFIG + 1}, second);
         else
-            second[DISK_STATE_MAX - DISK_BASE_MAX - 1] = 1;
+            second[DISK_STATE_FIXED - 1] = 1;
         disk_record_seal(second, load_le64(first));
         store(path, &bytes);
         assert_int_equal(rig_open_as(&f->a, RIG_FOUNDING, true), -ERR_VERSION);
@@ -291,6 +291,39 @@ static void a_stalled_sync_makes_the_replica_unfit_and_holds_back_the_flush(void
     rig_flush(&f->a);
     rig_sync(&f->a);
     assert_false(f->a.news.failed);
+}
+
+static bool acknowledges_an_entry_at_once(struct rig *r)
+{
+    rig_append(r, 1);
+    return rig_begin_sync(r) == r->news.synced.writes;
+}
+
+static void
+early_acknowledgements_wait_for_the_marker_for_votes_and_for_a_stalled_disk(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    bool at_once[5];
+
+    a->is_everysec = true;
+    a->conf.segment_bytes = 1 << 20;
+    rig_found(a);
+    rig_open(a);
+    on_sync = hold_log_sync;
+    at_once[0] = acknowledges_an_entry_at_once(a);
+    rig_sync(a);
+    rig_vote(a);
+    at_once[1] = acknowledges_an_entry_at_once(a);
+    rig_sync(a);
+    hold = true;
+    at_once[2] = acknowledges_an_entry_at_once(a);
+    while (!a->news.unfit) /* the store has begun a sync by itself */
+        rig_wait(a);
+    at_once[3] = acknowledges_an_entry_at_once(a);
+    hold = false;
+    rig_sync(a);
+    at_once[4] = acknowledges_an_entry_at_once(a);
+    assert_memory_equal(at_once, ((bool[]){false, false, true, false, true}), sizeof at_once);
 }
 
 static void the_log_is_synced_while_a_flush_hangs(void **state)
@@ -760,6 +793,7 @@ int main(void)
         TEST(a_later_format_is_left_alone),
         TEST(an_unknown_record_is_no_torn_tail),
         TEST(a_failed_sync_is_not_acknowledged_and_gives_a_new_voter_id),
+        TEST(early_acknowledgements_wait_for_the_marker_for_votes_and_for_a_stalled_disk),
         TEST(a_stalled_sync_makes_the_replica_unfit_and_holds_back_the_flush),
         TEST(the_log_is_synced_while_a_flush_hangs),
         TEST_BOTH_LAYOUTS(an_interrupted_flush_has_stored_complete_but_not_applied),

@@ -15,6 +15,7 @@
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_name.h"
 #include "ipc/recover_request.h"
+#include "store/fs/boot.h"
 #include "store/group/group_store.h"
 #include "store/lmdb/read_pool.h"
 #include "store/lmdb/residency.h"
@@ -433,8 +434,8 @@ static void track_key(void *context, struct group_id group, enum data_access kin
 /* The event loop. */
 
 /* A copy of a single node has a new node ID, so its groups list the original as their only member. A replica that has
- * lost entries has another voter ID too, and waits for the operator. */
-static void recover_copy(struct group_host *h, struct group_id group)
+ * lost entries has another voter ID too, and waits for the operator, unless durability everysec allows the loss. */
+static void recover_copy(struct group_host *h, struct group_id group, bool lost_power)
 {
     enum { LAST_ERA_FOR_COPIES = 48 }; /* the others remain for restores and forced recoveries */
     struct group_status s;
@@ -442,7 +443,7 @@ static void recover_copy(struct group_host *h, struct group_id group)
     if (ring_node_count(&h->w->view) != 1)
         return;
     group_dispatch_status(h->set, group, &s);
-    if (s.member_count != 1 || s.members[0].voter != s.voter ||
+    if (s.member_count != 1 || (s.members[0].voter != s.voter && !lost_power) ||
         node_id_equal(&s.members[0].node, &h->w->node_id))
         return;
     if (s.era >= LAST_ERA_FOR_COPIES)
@@ -474,7 +475,7 @@ static void on_store(void *arg, uint32_t events)
         if (e.status != 0 && e.status != -ERR_NOTFOUND)
             worker_seg_count(&h->w->seg, CTR_group_open_failures, 1);
         group_set_opened(h->set, e.group, e.status, e.disk);
-        recover_copy(h, e.group);
+        recover_copy(h, e.group, e.status == 0 && e.disk->lost_power);
     }
 }
 
@@ -612,6 +613,9 @@ static uint64_t coordinator_budget(const struct worker *w)
 static int open_store(struct group_host *h)
 {
     const struct conf *c = &h->w->conf;
+    char boot[BOOT_ID];
+
+    boot_read_id(boot);
     const struct group_store_conf conf = {
         .data_dir = c->node.data_dir,
         .runtime_dir = c->node.runtime_dir,
@@ -620,6 +624,7 @@ static int open_store(struct group_host *h)
         .commit_area = store_commit_area(h->w->store),
         .worker = h->w->index,
         .workers = h->w->workers,
+        .boot = boot[0] != 0 ? hash64(boot, strlen(boot)) : 0,
         .flush_age_ms = c->storage.flush_age_ms * 6,
         .segment_bytes = c->storage.segment_size_bytes / 4,
         .keep_log_bytes = c->storage.segment_size_bytes * 16,

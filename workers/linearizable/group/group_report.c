@@ -200,12 +200,16 @@ static void log_replica(const struct ring_view *view, struct group_report_row *r
                     "%s: its time was ahead of the members' clocks, and has stepped back; "
                     "keys may have expired early: check the clocks",
                     name);
+    if (happened(row, GROUP_EVENT_REVIVED))
+        log_warn("%s: power cuts have left no majority, so this node's replica starts era %u; with "
+                 "durability everysec, the writes of about the last second may be lost",
+                 name, row->status.era);
     if (happened(row, GROUP_EVENT_RELEASED))
         log_limited(limit, routine_level(row),
                     "%s: deleting this node's replica, which is no longer needed", name);
     if (happened(row, GROUP_EVENT_SUPERSEDED))
         log_limited(limit, LOG_WARN,
-                    "%s: deleting this node's replica, because force-recover has "
+                    "%s: deleting this node's replica, because a forced recovery has "
                     "restarted the database without it",
                     name);
 }

@@ -33,6 +33,7 @@ struct group_batch {
     uint64_t first_index;          /* after the last entry at its start */
     bool clean;                    /* those were all committed, and its requests have only read */
     bool has_early_tickets;
+    bool needs_sync; /* also in an everysec database */
     bool reads_only; /* writes are throttled, so it only speculates on reads, and logs nothing */
     int error;
 

@@ -132,6 +132,7 @@ struct group_lead {
     uint64_t
         sync_due_ms; /* unless it is 0 or `must_sync` is set, the next sync may wait until then */
     bool must_sync;
+    bool is_everysec;          /* as of the last batch that has read the state */
     uint64_t copy_due_ms;      /* after a row batch, requests wait for all members' throttles */
     uint64_t disk_batch_bytes; /* group_disk_news.batch_bytes */
     uint64_t snapshot_bytes;   /* known while a member is short of space, and otherwise 0 */

@@ -3,6 +3,22 @@
 
 #include "core/linearizable/group/group_fragment.h"
 
+/* Rule 1 of group_everysec.h. The recovery after a power cut must find no split half undone, so a shard syncs until it is open.
+ * A sole voter that waits for others syncs too, or the power cut of one node would lose writes. */
+static bool skips_sync(struct group_batch *b)
+{
+    const struct data_state *state = &b->shared.state;
+    struct group_lead *l = b->lead;
+
+    if (b->shared.phase != DATA_STATE_UNKNOWN)
+        l->is_everysec =
+            (state->config.everysec && (l->data.shard == 0 || state->shard_bits != 0)) ||
+            (l->is_everysec && GROUP_BUG(EVERYSEC_CANNOT_END));
+    return l->is_everysec && !b->needs_sync &&
+           (b->replica->wanted_count == 1 ||
+            raft_config_voters(raft_members(b->replica->raft)) > 1);
+}
+
 /* The last request of an ordinary batch takes it a little beyond batch_bytes, which is one slice too. */
 void group_propose_begin(struct group_batch *b, struct group_proposal *p)
 {
@@ -42,10 +58,14 @@ static int propose_changes(struct group_batch *b, struct group_proposal *p)
     ASSERT(rc != 0 || last || p->sliced);
     if (rc != 0 || buf_len(data) == 1)
         return rc;
+    uint8_t flag = skips_sync(b) ? GROUP_FRAGMENT_SKIPS_SYNC : 0;
+
     if (p->has_fragments)
-        *buf_head(data) = last ? GROUP_FRAGMENT_LAST : GROUP_FRAGMENT_MIDDLE;
+        *buf_head(data) = (last ? GROUP_FRAGMENT_LAST : GROUP_FRAGMENT_MIDDLE) | flag;
     else if (!last)
-        *buf_head(data) = GROUP_FRAGMENT_FIRST;
+        *buf_head(data) = GROUP_FRAGMENT_FIRST | flag;
+    else if (flag != 0)
+        *buf_head(data) = GROUP_UNFRAGMENTED_SKIPS_SYNC;
     else
         buf_consume(data, 1);
     /* The commit of the last entry also confirms the term for the reads of the batch. */

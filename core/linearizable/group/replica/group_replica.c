@@ -116,6 +116,8 @@ void group_replica_free(struct group_replica *r, bool notify)
         r->set->hooks.observer.closing(r, notify);
     group_rows_free(&r->rows);
     group_budget_count(r);
+    free(r->inquiry);
+    r->inquiry = NULL;
     free(r->raft);
     r->raft = NULL;
     r->disk = NULL;
@@ -468,7 +470,12 @@ static void sync_log(struct group_replica *r)
 {
     if (r->life != LIFE_RUNNING || !raft_sync_needed(r->raft))
         return;
-    r->disk->sync(r->disk->log.context, raft_sync_begin(r->raft));
+    struct raft_mark mark = raft_sync_begin(r->raft);
+
+    if (r->disk->sync(r->disk->log.context, mark)) {
+        raft_synced(r->raft, mark);
+        group_replica_touch(r);
+    }
     if (r->lead != NULL)
         end_postponement(r->lead);
 }
@@ -503,6 +510,8 @@ bool group_replica_execute(struct group_replica *r, struct group_turn *turn)
         group_lead_end_growth(r);
         group_batch_turn(r);
     }
+    if (r->inquiry != NULL || (r->lead == NULL && r->disk->lost_power))
+        group_power_cut_turn(r);
     group_replica_set_due(r, raft_flush(r->raft));
     if (raft_ended(r->raft) != RAFT_RUNNING || group_failover_is_orphan(r)) {
         end_replica(r);

@@ -32,6 +32,12 @@ void group_replica_schedule(struct group_replica *r, const struct group_turn *tu
 void group_replica_offer_reload(struct group_replica *r, const struct node_id *to);
 void group_replica_on_reload(struct group_replica *r, const struct group_msg_RELOAD *m);
 
+/* group_power_cut.c, for a running replica. It needs turns only if it has lost power or has an inquiry. Raft's election timer
+ * causes them. */
+void group_power_cut_turn(struct group_replica *r);
+void group_power_cut_receive(struct group_replica *r, uint16_t member,
+                             const struct group_msg_POWER_CUT *m);
+
 /* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
 bool group_apply_committed(struct group_replica *r);
 /* Go on with the search in *p, up to this committed entry. The result depends only on the log, so all replicas agree, wherever they

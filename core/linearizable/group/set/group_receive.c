@@ -31,6 +31,10 @@ int group_receive_message(struct group_set *s, struct group_peer from, const str
     case GROUP_MSG_RELOAD:
         group_replica_on_reload(r, &m->u.RELOAD);
         return 0;
+    case GROUP_MSG_POWER_CUT:
+        if (group_set_running(s, r->group.number) != NULL)
+            group_power_cut_receive(r, from.member, &m->u.POWER_CUT);
+        return 0;
     case GROUP_MSG_FIND:
         group_lead_on_find(r, from);
         return 0;
