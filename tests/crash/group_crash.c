@@ -9,6 +9,7 @@
  * Before the rounds, --refills times a replica loses power while it receives a snapshot, and must then complete that.
  * Sorted runs travel as row batches, so those cuts hit their appends.
  * And --bulk times it loses power while it applies and flushes row batches and deleted spans.
+ * The first --everysec replicas acknowledge most entries before their sync. One that has lost any must have a new voter id.
  * The replica converts a B-tree above --btree-bytes to sorted runs. With 0 it keeps the B-tree. */
 #include "base/log.h"
 #include "store/fs/file.h"
@@ -29,7 +30,10 @@ enum { REPLICAS_MAX = 8, BALLAST_ROWS = 900, BALLAST_BYTES = 12000, BULK_ENTRIES
 
 struct write {
     struct rig_image image;
-    size_t issued_at, synced_at; /* moments of the recorder */
+    size_t issued_at,
+        synced_at;     /* moments of the recorder; the second is that of the acknowledgement */
+    size_t durable_at; /* of the real sync, */
+    uint64_t position; /* which has passed this position of the log */
 };
 
 static struct replica {
@@ -41,13 +45,14 @@ static struct replica {
 static char live_dir[FILE_PATH], other_dir[FILE_PATH], cut_dir[FILE_PATH];
 static struct commit_rig commit;
 static size_t begun_at, founded_at, opened_at;
-static uint64_t btree_bytes = 64 << 10, replica_count = 1, sample = 1, refills;
+static uint64_t btree_bytes = 64 << 10, replica_count = 1, sample = 1, refills, everysec;
+static enum log_level log_level = LOG_WARN;
 
 static struct {
     uint64_t states, lost_writes, mixed_rows, compacted, installed, file_compactions;
     uint64_t layouts[RIG_RUNS + 1], in_merge;
     uint64_t needed_shared, lost_shared;
-    uint64_t resumed;
+    uint64_t resumed, lost_power, lost_acknowledged;
 } seen;
 
 static void note_write(struct rig *r)
@@ -57,15 +62,31 @@ static void note_write(struct rig *r)
     ASSERT(r->writes < WRITES_MAX);
     writes[r->writes].image = r->image;
     writes[r->writes].issued_at = recorder_now();
-    writes[r->writes].synced_at = SIZE_MAX;
+    writes[r->writes].synced_at = writes[r->writes].durable_at = SIZE_MAX;
+    writes[r->writes].position = ((const struct disk_replica *)r->context)->log.end;
+}
+
+/* Does this write append a flagged entry, or only compact the log? */
+static bool may_skip_sync(const struct rig *r, const struct write *w)
+{
+    const struct rig_image *a = &w[-1].image, *b = &w->image;
+
+    return r->is_everysec && a->vote.term == b->vote.term && a->snapshot_end == b->snapshot_end &&
+           (b->last == a->last ? b->base > a->base
+                               : b->last == a->last + 1 && rig_skips_sync(r, b->last));
 }
 
 static void note_sync(struct rig *r)
 {
     struct write *writes = replicas[r->group - RIG_GROUP].writes;
 
-    for (uint64_t w = r->news.synced.writes; w > 0 && writes[w].synced_at == SIZE_MAX; w--)
-        writes[w].synced_at = recorder_now();
+    uint64_t synced = ((const struct disk_replica *)r->context)->log.synced;
+
+    for (uint64_t w = r->news.synced.writes; w > 0 && writes[w].durable_at == SIZE_MAX; w--) {
+        writes[w].synced_at = disk_min(writes[w].synced_at, recorder_now());
+        if (writes[w].position <= synced || !may_skip_sync(r, &writes[w]))
+            writes[w].durable_at = recorder_now();
+    }
 }
 
 static void compact_under_writes(struct rig *live)
@@ -92,6 +113,7 @@ static void init_rig(struct rig *r, struct replica *p, const char *dir)
 {
     rig_init(r, &p->history, dir);
     r->group = RIG_GROUP + (uint32_t)(p - replicas);
+    r->is_everysec = (uint64_t)(p - replicas) < everysec;
 }
 
 static void open_live(struct replica *p, bool found)
@@ -179,22 +201,34 @@ static void record(struct rand *rand, bool found)
     recorder_end();
 }
 
-/* Rules 1 and 2: the replica is as it was after some write, and no synced write is missing. */
+/* Rules 1 and 2: the replica is as it was after some write, and no synced write is missing. If it has
+ * acknowledged writes early, it may lack those under a new voter id. */
 static const struct rig_image *find_prefix(const struct replica *p, const struct rig *r, size_t at)
 {
     const struct write *writes = p->writes;
-    uint64_t least = 0, most = 0;
+    static struct rig_image found;
+    uint64_t least = 0, acknowledged = 0, most = 0;
+    bool lost_power = r->disk->lost_power && r->image.vote.voter != p->live.image.vote.voter;
 
-    while (least < p->live.writes && writes[least + 1].synced_at <= at)
-        least++;
+    ASSERT(!lost_power || r->is_everysec);
+    for (uint64_t w = 1; w <= p->live.writes && writes[w].synced_at <= at; acknowledged = w++)
+        least = !lost_power || writes[w].durable_at <= at ? w : least;
     /* A write is noted after it returns, when it may be on disk already. */
     while (most < p->live.writes && writes[most].issued_at <= at)
         most++;
-    for (uint64_t w = most + 1; w-- > least;)
-        if (rig_images_equal(&r->image, &writes[w].image)) {
+    for (uint64_t w = most + 1; w-- > least;) {
+        found = r->image;
+        if (lost_power) {
+            found.vote.voter = writes[w].image.vote.voter;
+            found.vote.voted_for = writes[w].image.vote.voted_for;
+        }
+        if (rig_images_equal(&found, &writes[w].image)) {
             seen.lost_writes += w + 1 < most;
+            seen.lost_power += lost_power;
+            seen.lost_acknowledged += w < acknowledged;
             return &writes[w].image;
         }
+    }
     check_panic("the replica is not as it was after any write from %" PRIu64 " to %" PRIu64, least,
                 most);
 }
@@ -300,7 +334,7 @@ static void check_without_shared_logs(size_t at)
         rig_check_rows(&r, r.disk->stored.complete);
         rig_close(&r);
     }
-    log_setup("group-crash", LOG_WARN);
+    log_setup("group-crash", log_level);
 }
 
 static void start_replicas(void)
@@ -323,6 +357,7 @@ static bool goes_on(uint64_t states)
 {
     ASSERT(seen.states < states + EXTRA_STATES);
     return seen.states < states || (replica_count > 1 && seen.needed_shared == 0) ||
+           (everysec > 0 && seen.lost_acknowledged == 0) ||
            (btree_bytes != 0 && (seen.layouts[RIG_CONVERTING] == 0 || seen.layouts[RIG_RUNS] == 0 ||
                                  seen.in_merge == 0));
 }
@@ -495,11 +530,13 @@ int main(int argc, char **argv)
                            : strcmp(argv[i], "--sample") == 0      ? &sample
                            : strcmp(argv[i], "--refills") == 0     ? &refills
                            : strcmp(argv[i], "--bulk") == 0        ? &bulk_cuts
+                           : strcmp(argv[i], "--everysec") == 0    ? &everysec
                                                                    : NULL;
 
         if (i + 1 == argc || option == NULL) {
-            fprintf(stderr, "usage: group-crash [--states N] [--seed N] [--btree-bytes N] "
-                            "[--replicas N] [--sample N] [--refills N] [--bulk N]\n");
+            fprintf(stderr,
+                    "usage: group-crash [--states N] [--seed N] [--btree-bytes N] "
+                    "[--replicas N] [--sample N] [--refills N] [--bulk N] [--everysec N]\n");
             return 2;
         }
         *option = strtoull(argv[i + 1], NULL, 10);
@@ -509,7 +546,9 @@ int main(int argc, char **argv)
         p->writes = calloc(WRITES_MAX, sizeof *p->writes);
         ASSERT(p->writes != NULL);
     }
-    log_setup("group-crash", LOG_WARN);
+    if (everysec > 0)
+        log_level = LOG_ERROR; /* each new voter id is a warning */
+    log_setup("group-crash", log_level);
     file_path(root, "%s/group-crash-XXXXXX", tmp != NULL ? tmp : "/tmp");
     ASSERT(mkdtemp(root) != NULL);
     file_path(live_dir, "%s/live", root);
@@ -529,6 +568,10 @@ int main(int argc, char **argv)
         free(p->writes);
     }
     recorder_remove(root);
+    if (everysec > 0)
+        printf("%" PRIu64 " replicas took a new voter id, and %" PRIu64
+               " of them had lost acknowledged entries\n",
+               seen.lost_power, seen.lost_acknowledged);
     printf("ok: %" PRIu64 " states; %" PRIu64 " lost unsynced writes, %" PRIu64
            " had a compacted log, %" PRIu64 " a snapshot, %" PRIu64
            " rows of several moments; %" PRIu64 " files were compacted; %" PRIu64

@@ -1,0 +1,239 @@
+#!/usr/bin/env python3
+"""Databases with durability everysec beside a durable one and database 0: kills, and power cuts of one to all nodes.
+
+A power cut kills a node, erases what its Raft logs have not synced, and changes its boot ID."""
+import glob
+import itertools
+import os
+import select
+import shutil
+import signal
+import struct
+import subprocess
+import tempfile
+import time
+import uuid
+from collections.abc import Iterable
+from typing import Any
+
+from lib import BUILD, ROOT, Cluster, Essential, alive, case, equal, eventually, finish, kill_together
+from lib_gray import HUNG_MS, Disks
+
+DURABLE, CACHE, SHARDED = 1, 2, 3
+ALL_DISKS = 0
+OPTIONS = ["partitions=8", "databases=4", Essential("request_timeout=30s")]
+folder = tempfile.TemporaryDirectory()
+disks = Disks(folder.name)
+numbers = itertools.count()
+
+
+class Machines:
+    def __init__(self, count: int) -> None:
+        self.nodes = range(1, count + 1)
+        self.cluster = Cluster(nodes=count, workers=1, options=OPTIONS)
+        self.keys: dict[int, list[str]] = {database: [] for database in range(4)}
+        for k in self.nodes:
+            self.cluster.run("stop", k)
+            self.reboot(k)
+        self.start(self.nodes)
+
+    def reboot(self, k: int) -> None:
+        with open(f"{self.cluster.dir}/boot{k}", "w") as f:
+            f.write(f"{uuid.uuid4()}\n")
+
+    def start(self, nodes: Iterable[int]) -> None:
+        for k in nodes:
+            with disks.starting(ALL_DISKS):
+                os.environ["LD_PRELOAD"] += f" {folder.name}/boot_id.so"
+                os.environ["BOOT_ID"] = f"{self.cluster.dir}/boot{k}"
+                self.cluster.run("start", k, "--no-wait")
+        self.settle()
+
+    def settle(self) -> None:
+        self.cluster.await_connected()
+        eventually("all replicas vote", lambda: (s := self.cluster.admin(1, "status"))["verdict"] == "OK" and
+                   s["safe_to_stop"])
+
+    def kill(self, nodes: Iterable[int]) -> None:
+        pids = [pid for k in nodes for pid in (self.cluster.supervisor(k), *self.cluster.children(k).values())]
+        kill_together(pids, signal.SIGSTOP)  # so that no process stops cleanly
+        kill_together(pids)
+        eventually("the processes have ended", lambda: not any(map(alive, pids)))
+
+    def cut_power(self, nodes: Iterable[int]) -> None:
+        self.kill(nodes)
+        for k in nodes:
+            for replica in glob.glob(f"{self.cluster.data_dir(k)}/groups/[0-9]*"):
+                erase_unsynced(replica)
+            self.reboot(k)
+
+    def set(self, database: int, durability: str) -> None:
+        words = ["-p", self.cluster.port(1), "database", "set", database, "durability", durability]
+        subprocess.run([f"{BUILD}/clockwise", *map(str, words)], check=True, capture_output=True)
+
+    def write(self, *databases: int) -> None:
+        for database, _ in itertools.product(databases, range(20)):
+            key = f"key:{next(numbers)}"
+            equal(self.cluster.retry(1, database, "SET", key, 1), "OK")
+            self.keys[database].append(key)
+
+    def lost(self, database: int) -> list[str]:
+        """The acknowledged keys that are gone. It forgets them."""
+        keys = self.keys[database]
+        values = self.cluster.retry(1, database, "MGET", *keys)
+        self.keys[database] = [key for key, value in zip(keys, values) if value is not None]
+        return [key for key, value in zip(keys, values) if value is None]
+
+    def replicas(self, k: int, database: int) -> list[dict[str, Any]]:
+        return [g for g in self.cluster.dump(k)["groups"] if g["database"] == database]
+
+    def expect(self, eras: dict[int, int], *intact: int) -> None:
+        for database in intact:
+            equal(self.lost(database), [], f"lost keys of database {database}")
+        for (database, era), k in itertools.product(eras.items(), self.nodes):
+            eventually(f"database {database} is in era {era} on node {k}",
+                       lambda: {g["era"] for g in self.replicas(k, database)} == {era})
+
+    def skip_syncs(self, database: int) -> None:
+        """Afterwards every replica acknowledges early, and has synced all keys so far."""
+        self.write(database)
+        self.settle()
+        for k in self.nodes:
+            for replica in self.replicas(k, database):
+                path = f"{self.cluster.data_dir(k)}/groups/{database + 16 * replica.get('shard', 0)}"
+                eventually("a replica syncs by itself", lambda: not any(unsynced(path)[2]))
+
+
+def unsynced(replica: str) -> tuple[str, int, bytes]:
+    """The last segment, and its bytes beyond the bound in the control file."""
+    with open(f"{replica}/control", "rb") as f:
+        segment, offset = struct.unpack_from("<QQ", f.read(), 48)
+    path = max(glob.glob(f"{replica}/*.log"))
+    with open(path, "rb") as f:
+        return path, offset, f.read()[offset:] if path.endswith(f"{segment:012}.log") else b""
+
+
+def erase_unsynced(replica: str) -> None:
+    path, offset, rest = unsynced(replica)
+    with open(path, "r+b") as f:
+        os.pwrite(f.fileno(), bytes(len(rest)), offset)
+
+
+def write_without_syncs(m: Machines, *databases: int) -> list[str]:
+    """Returns the keys that the first database has acknowledged while no sync ended. Syncs stay held."""
+    before = len(m.keys[databases[0]])
+
+    def attempt() -> bool:
+        disks.delay(ALL_DISKS, HUNG_MS)
+        for database in databases:
+            with m.cluster.redis(1) as r:
+                r("SELECT", database)
+                r.send("SET", key := f"key:{next(numbers)}", 1)
+                if not select.select([r.sock], [], [], 1)[0]:  # an election or a new segment needs a sync
+                    disks.heal(ALL_DISKS)
+                    return False
+                equal(r.read(), "OK")
+                m.keys[database].append(key)
+        return True
+    eventually("a write waits for no sync", attempt)
+    return m.keys[databases[0]][before:]
+
+
+subprocess.run(["cc", "-shared", "-fPIC", "-o", f"{folder.name}/boot_id.so",
+                f"{ROOT}/tests/integration/dummy/boot_id.c"], check=True)
+three = Machines(3)
+
+
+@case
+def only_the_chosen_databases_skip_syncs_and_a_kill_loses_nothing() -> None:
+    three.set(CACHE, "everysec")
+    three.set(SHARDED, "everysec")
+    three.cluster.shard(SHARDED, 2)
+    for database in (CACHE, SHARDED):
+        equal(three.cluster.retry(2, database, "CW.DATABASE", "INFO")[-2:], [b"durability", b"everysec"])
+    equal(three.cluster.retry(1, CACHE, "CONFIG", "GET", "durability"), [b"durability", b"always"])
+    three.write(0, DURABLE, CACHE, SHARDED)
+    write_without_syncs(three, CACHE, SHARDED)
+    with three.cluster.redis(1) as r:
+        r("SELECT", DURABLE)
+        r.send("SET", "held", 1)
+        time.sleep(0.2)
+        equal(select.select([r.sock], [], [], 0)[0], [], "a durable write without a sync")
+    three.kill(three.nodes)
+    disks.heal(ALL_DISKS)
+    three.start(three.nodes)
+    three.expect({DURABLE: 1, CACHE: 1, SHARDED: 1}, 0, DURABLE, CACHE, SHARDED)
+
+
+@case
+def the_power_cut_of_one_node_loses_nothing() -> None:
+    three.write(0, DURABLE, CACHE, SHARDED)
+    write_without_syncs(three, CACHE, SHARDED)
+    three.cut_power([2])
+    disks.heal(ALL_DISKS)
+    three.start([2])
+    assert "while the database had durability everysec" in three.cluster.log(2)
+    three.expect({DURABLE: 1, CACHE: 1, SHARDED: 1}, 0, DURABLE, CACHE, SHARDED)
+
+
+@case
+def after_two_power_cuts_the_third_node_starts_an_era() -> None:
+    for database in (CACHE, SHARDED):
+        three.skip_syncs(database)
+    three.write(0, DURABLE)
+    three.cut_power([1, 3])
+    three.start([1, 3])
+    three.expect({DURABLE: 1, CACHE: 2, SHARDED: 2}, 0, DURABLE, CACHE, SHARDED)
+
+
+def lose_only_unsynced_writes(m: Machines, era: int) -> None:
+    m.skip_syncs(CACHE)
+    m.write(0, DURABLE)
+    latest = write_without_syncs(m, CACHE)
+    m.cut_power(m.nodes)
+    disks.heal(ALL_DISKS)
+    m.start(m.nodes)
+    assert set(m.lost(CACHE)) <= set(latest)
+    m.write(CACHE)
+    m.expect({DURABLE: 1, CACHE: era}, 0, DURABLE, CACHE)
+    equal(sum(m.cluster.log(k).count(f"database {CACHE}: power cuts have left no majority, so this node's replica "
+                                     f"starts era {era};") for k in m.nodes), 1)
+
+
+@case
+def after_a_power_cut_of_all_nodes_the_databases_return_by_themselves() -> None:
+    three.skip_syncs(SHARDED)
+    lose_only_unsynced_writes(three, 3)
+    three.expect({SHARDED: 3}, SHARDED)
+
+
+@case
+def a_database_that_is_durable_again_loses_nothing() -> None:
+    for database in (CACHE, SHARDED):
+        three.write(database)
+        three.set(database, "always")
+        three.write(database)
+    three.cut_power(three.nodes)
+    three.start(three.nodes)
+    three.expect({DURABLE: 1, CACHE: 3, SHARDED: 3}, 0, DURABLE, CACHE, SHARDED)
+    three.cluster.destroy()
+
+
+@case
+def a_single_node_and_its_copy_return_too_and_a_clean_stop_needs_no_era() -> None:
+    one = Machines(1)
+    one.set(CACHE, "everysec")
+    lose_only_unsynced_writes(one, 2)
+    one.cluster.run("stop", 1)
+    one.reboot(1)
+    one.start([1])
+    one.expect({CACHE: 2}, CACHE)
+    one.skip_syncs(CACHE)
+    one.cut_power([1])
+    os.rename(data := one.cluster.data_dir(1), f"{data}.original")
+    shutil.copytree(f"{data}.original", data)
+    one.start([1])
+    one.expect({CACHE: 3}, CACHE)
+
+
+finish()
