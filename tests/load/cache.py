@@ -1,17 +1,21 @@
-"""scripts/bench cache: the hit rate of eviction and its cost. README.md describes the method."""
+"""scripts/bench cache: eviction's hit rate and cost, and writes without a sync. README.md describes the method."""
+import contextlib
 import itertools
 import random
 import statistics
+import tempfile
 from argparse import Namespace
 
 from lib import Redis
-from linearizable import Database1, Report, running, show
-from systems import RedisServer
+from lib_gray import Disks
+from linearizable import Database1, Report, compare, running, show
+from systems import RedisServer, installed
 
 SHARE = 10  # the cache has room for one in so many keys
 ZIPF_EXPONENT = 0.99
 BATCH = 100
 WARM_UP_ROUNDS = 10
+SYNC_MS = 2
 ROUND_KEYS = 10_000_000  # more than any round can write
 
 
@@ -81,6 +85,26 @@ def set_while_evicting(args: Namespace, report: Report) -> None:
                  f"{', '.join(rates)}, {client.info('stats')['evicted_keys']} evicted so far, {errors} errors", errors)
 
 
+def set_without_syncs(args: Namespace, report: Report) -> None:
+    if not installed("valkey-server"):
+        return
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        disks = Disks(folder)
+        with disks.starting(0):
+            ours = stack.enter_context(running(Database1(1)))
+            theirs = stack.enter_context(running(RedisServer(
+                "valkey", "--appendonly", "yes", "--appendfsync", "everysec", program="valkey-server")))
+        with ours.connect(0) as client:
+            client("SELECT", 1)
+            client("CW.DATABASE", "SET", "durability", "everysec")
+        disks.delay(0, SYNC_MS)
+        compare(args, report, "SET with everysec, times Valkey's", (0.5, 1.0), ours, theirs, "set", "--clients", 1)
+
+
+ROWS = {"hits": hit_rate, "evicting": set_while_evicting, "everysec": set_without_syncs}
+
+
 def cache(args: Namespace, report: Report) -> None:
-    hit_rate(args, report)
-    set_while_evicting(args, report)
+    for row, measure in ROWS.items():
+        if not args.row or row in args.row:
+            measure(args, report)
