@@ -32,6 +32,7 @@ nav:
       - errors.md
       - scripts.md
       - caches.md
+      - durability.md
       - coordination.md
   - Operate:
       - operations.md
