@@ -37,6 +37,8 @@
 #define LIMIT_KEY              (64u << 10)
 #define LIMIT_VALUE            (8u << 20)
 #define LIMIT_STRING           (512u << 20) /* a string of a linearizable database, as in Redis */
+#define LIMIT_ELEMENT          (128u << 20) /* a member, field or value there, and a published message */
+#define LIMIT_STREAM_ENTRY     (LIMIT_ELEMENT + (1u << 20)) /* all its fields and values */
 #define LIMIT_SIBLINGS         64 /* a context-less write beyond it is refused; merges may pass it */
 #define LIMIT_SIBLINGS_SEEN    256  /* likewise one whose context covers none that is left */
 #define LIMIT_SIBLINGS_MERGED  1024 /* a merge keeps at most so many; see object_merge() */
@@ -56,7 +58,7 @@
 
 /* One transaction of the data commands (core/linearizable/data/data.h). Beyond these it fails without effect. */
 #define LIMIT_DATA_MEMORY  (1u << 30)  /* default of request_memory */
-#define LIMIT_DATA_ROW     (32u << 20) /* bytes of one row, such as a stream entry */
+#define LIMIT_DATA_ROW     (32u << 20) /* bytes of one row */
 #define LIMIT_DATA_EFFECTS (32u << 20) /* bytes of effects that one message takes */
 #define LIMIT_DATA_READ                                                                            \
     (64u << 20) /* bytes read, plus steps of pattern matching, in the available database */
@@ -113,8 +115,9 @@
 #define LIMIT_PUBSUB_BYTES    (48u << 20)      /* memory for their subscriptions */
 #define LIMIT_PUBSUB_STEPS    (8u << 20)       /* of pattern matching, for one message */
 #define LIMIT_PUBSUB_BACKLOG  (4u << 20)  /* unsent bytes of a link, beyond which PUBLISH waits */
-#define LIMIT_PUBSUB_OUTPUT   (32u << 20) /* unread bytes of a subscriber, as in Redis */
-#define LIMIT_PUBSUB_SCRIPT   (16u << 20) /* bytes that the scripts of one request publish */
+#define LIMIT_PUBSUB_OUTPUT   (32u << 20) /* unread by a subscriber, besides its largest message */
+#define LIMIT_PUBSUB_SCRIPT                                                                        \
+    (LIMIT_ELEMENT + (16u << 20)) /* bytes that the scripts of one request publish */
 
 /* Client tracking. */
 #define LIMIT_TRACKING_KEYS         100000000 /* the highest tracking_table_max_keys */

@@ -30,6 +30,8 @@
 #define PROTOCOL_MISSING_FILES 10
 /* The first version in which a leader reports the slow members that it has released. */
 #define PROTOCOL_RELEASED_MEMBERS 10
+/* The first version in which a published message, or the reply to a blocked client, may travel in pieces. */
+#define PROTOCOL_MESSAGE_PIECES 10
 /* The first version in which copies move row batches. */
 #define PROTOCOL_ROW_BATCHES 10
 /* The first version in which a log entry can delete a span of rows. */
@@ -40,7 +42,7 @@
 #define PROTOCOL_SHARED_READS 10
 /* The first version in which a coordinator tells a shard that its APPLY may wait for a later sync. */
 #define PROTOCOL_LATE_SYNCS 10
-/* The first version in which a row of a collection may hold several items. */
+/* The first version in which a row of a collection may hold several items, and a long item has several rows. */
 #define PROTOCOL_PACKED_ITEMS 10
 /* The first version in which a linearizable database may acknowledge writes before their sync. */
 #define PROTOCOL_EVERYSEC 10

@@ -17,7 +17,7 @@
 
 #define PIPELINE_WINDOW     1024
 #define PIPELINE_MAX_UNSENT ((size_t)1 << 20)
-#define PIPELINE_MAX_REPLY  ((size_t)64 << 20)
+#define PIPELINE_MAX_REPLY  ((size_t)320 << 20) /* two elements of the largest size, and more */
 #define PIPELINE_MAX_WAITED 1024
 #define PIPELINE_IDLE_US    250000 /* shorter than any server's idle timeout */
 

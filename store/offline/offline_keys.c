@@ -20,7 +20,7 @@ struct value {
     struct hashmap_node node;
     bool is_counted; /* the numbers below show whether a row is absent */
     bool has_tree, dropped;
-    uint64_t missing_items, missing_index_rows;
+    uint64_t missing_items, missing_index_rows, missing_pieces;
     /* The sum over the ids that its tree refers to, less those that have a row. */
     uint64_t unresolved;
 };
@@ -139,6 +139,9 @@ static void survey_element(struct value *v, struct slice key, struct slice row)
     if (kind == COLLECTION_NODE)
         v->unresolved += weigh_node(row) - weight_of(load_be(suffix.data + 1, suffix.len - 1));
     collection_layout_open_row(suffix, row, &items);
+    v->missing_pieces += data_extent_count(items.in_pieces[COLLECTION_MEMBER]) +
+                         data_extent_count(items.in_pieces[COLLECTION_VALUE]) -
+                         (kind == COLLECTION_PIECE);
     for (uint64_t id; collection_layout_next_item(&items, &id, &row); v->missing_items--)
         v->unresolved -= weight_of(id);
 }
@@ -185,7 +188,8 @@ static bool is_whole(const struct selection *s, const struct value *v)
 
     if (hashmap_find(&s->rows->torn, v->node.hash) != NULL)
         return false;
-    return (v->is_counted && (v->missing_items | v->missing_index_rows | v->unresolved) == 0) ||
+    return (v->is_counted &&
+            (v->missing_items | v->missing_index_rows | v->missing_pieces | v->unresolved) == 0) ||
            !offline_rows_has_gap(s->rows,
                                  data_row_elements(&prefix, s->before.epoch, v->node.hash));
 }

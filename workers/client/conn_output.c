@@ -140,7 +140,7 @@ void conn_answered(struct conn *conn, const struct pending *p)
 
 void conn_note_reply(struct conn *conn, size_t len)
 {
-    if (len > conn->largest)
+    if (len > conn->largest && conn->largest < LIMIT_VALUE)
         conn->largest = len < LIMIT_VALUE ? len : LIMIT_VALUE;
 }
 
@@ -266,7 +266,7 @@ static bool has_room_for_push(const struct conn *conn, size_t len)
     uint64_t total = c->engine->conf.output_total * (c->engine->workers + 1u);
     size_t unsent = conn_unsent(conn) + resp_len(&conn->pushes);
 
-    return unsent <= LIMIT_PUBSUB_OUTPUT && unsent <= most_kept(conn) &&
+    return unsent <= LIMIT_PUBSUB_OUTPUT + conn->largest && unsent <= most_kept(conn) &&
            (total == 0 || c->output_bytes <= total || unsent + len <= CONN_BUFFER_KEEP);
 }
 
@@ -286,7 +286,7 @@ struct resp_out *conn_begin_push(struct conn *conn, size_t len)
         conn_doom(conn);
         return NULL;
     }
-    conn_note_reply(conn, len);
+    conn->largest = max_u64(conn->largest, len);
     resp_seal_if_large(out);
     out->protocol = conn->out.protocol;
     return out;

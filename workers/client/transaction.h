@@ -44,6 +44,7 @@ struct transaction {
     bool relaxed;       /* from CHECKED on: it runs as in transaction_split.h */
     uint32_t count;     /* commands in the queue */
     uint32_t local;     /* from CHECKED on: those that the leader does not get */
+    size_t published;   /* bytes of the messages in the queue */
     struct buf queue;   /* per command: a byte that says where it runs, then as in data_request.h */
     struct buf replies; /* from the leader, while local commands remain */
 

@@ -29,7 +29,7 @@ void transaction_discard(struct transaction *t)
     t->state = TRANSACTION_NONE;
     t->aborted = t->scripts = t->adds_scripts = t->libraries = t->writes = t->submitted = false;
     t->relaxed = false;
-    t->count = t->local = 0;
+    t->published = t->count = t->local = 0;
     transaction_drop_watches(t);
 }
 

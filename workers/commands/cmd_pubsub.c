@@ -229,7 +229,7 @@ enum call_result cmd_punsubscribe(struct call *call)
 enum call_result cmd_publish(struct call *call)
 {
     struct pubsub *ps = call->engine->pubsub;
-    const char *refusal = pubsub_is_isolated(ps) ? NOT_JOINED : cmd_publish_refusal(call->argv);
+    const char *refusal = pubsub_is_isolated(ps) ? NOT_JOINED : pubsub_refusal(ps, call->argv);
     size_t work = 0;
 
     if (refusal != NULL)

@@ -94,10 +94,10 @@ static const char *size_refusal(const struct call *call, int rc, char text[CALL_
     const struct transaction *t = &call->conn->transaction;
     size_t size = buf_len(&t->queue) + buf_len(&t->watches);
     uint64_t total = call->engine->conf.input_total;
-    uint32_t longest =
-        size + REQUEST_HEADER <= LIMIT_GROUP_REQUEST || database_is_linearizable(call->conn)
-            ? LIMIT_GROUP_LARGE
-            : LIMIT_GROUP_REQUEST;
+    uint32_t longest = size - t->published + REQUEST_HEADER <= LIMIT_GROUP_REQUEST ||
+                               database_is_linearizable(call->conn)
+                           ? LIMIT_GROUP_LARGE
+                           : LIMIT_GROUP_REQUEST;
     uint32_t most = c->limits.max_command < longest ? c->limits.max_command : longest;
 
     if (rc != 0)
@@ -164,8 +164,8 @@ static const char *queue_refusal(const struct call *call, char text[CALL_ERROR_S
     if (flush_needs_cache(call) && is_no_cache(call))
         return CALL_FLUSH_DISABLED;
     /* A message is published after the commit, when it is too late to refuse the transaction. */
-    if (c->flags & CMD_PUBLISHES && cmd_publish_refusal(call->argv) != NULL)
-        return cmd_publish_refusal(call->argv);
+    if (c->flags & CMD_PUBLISHES && pubsub_refusal(call->engine->pubsub, call->argv) != NULL)
+        return pubsub_refusal(call->engine->pubsub, call->argv);
     if (database_is_linearizable(call->conn))
         return database_refusal(call, text);
     if (c->flags & CMD_LINEARIZABLE_ONLY)
@@ -207,6 +207,7 @@ bool transaction_queue(struct call *call)
         int rc = buf_append(&t->queue, &(uint8_t){PLACE_LOCAL}, 1);
 
         rc = rc != 0 ? rc : data_request_add_command(&t->queue, call->argc, call->argv);
+        t->published += rc == 0 && call->command->flags & CMD_PUBLISHES ? call->argv[2].len : 0;
         refusal = size_refusal(call, rc, text);
     }
     if (refusal != NULL) {

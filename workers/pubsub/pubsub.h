@@ -167,12 +167,7 @@ void pubsub_link_down(struct pubsub *ps, uint16_t member, uint16_t worker);
 void pubsub_turn(struct pubsub *ps, uint64_t now_us, uint64_t timeout_us);
 
 /* Why the arguments of PUBLISH or SPUBLISH are refused, or NULL. */
-static inline const char *cmd_publish_refusal(const struct slice *argv)
-{
-    return argv[1].len > LIMIT_PUBSUB_CHANNEL || argv[2].len > LIMIT_VALUE
-               ? "ERR channel or message exceeds maximum allowed size"
-               : NULL;
-}
+const char *pubsub_refusal(const struct pubsub *ps, const struct slice *argv);
 
 #define CMD_PUBLISH_TOO_SLOW                                                                       \
     "ERR matching this channel against the subscribed patterns takes too long"

@@ -1,5 +1,5 @@
 /* What the files of the broker share: pubsub_table.c (topics and subscriptions), pubsub_peer.c (the protocol
- * between workers), pubsub_publish.c (routing) and pubsub.c (local subscribers). */
+ * between workers), pubsub_link.c (their published messages), pubsub_publish.c (routing) and pubsub.c (local subscribers). */
 #ifndef CLOCKWISE_WORKERS_PUBSUB_PUBSUB_IMPL_H
 #define CLOCKWISE_WORKERS_PUBSUB_PUBSUB_IMPL_H
 
@@ -24,6 +24,15 @@ enum pubsub_type {
 
 /* Unsent bytes of a link to another data centre, beyond which published messages are dropped. */
 #define PUBSUB_REMOTE_BACKLOG (16u << 20)
+
+/* A longer message travels in pieces. */
+#define PUBSUB_WHOLE_BYTES LIMIT_PUBSUB_BACKLOG
+
+/* A message that waits for its peers, which share it. */
+struct pubsub_copy {
+    uint32_t references;
+    uint8_t bytes[]; /* the channel and the body */
+};
 
 /* A channel or pattern that has a subscription. */
 struct pubsub_topic {
@@ -76,6 +85,13 @@ struct pubsub_peer {
     bool is_target;
     uint64_t receivers; /* of the message that is being routed */
 
+    /* pubsub_link.c */
+    struct buf queue;    /* a message in pieces, and those behind it */
+    size_t queued_bytes; /* of their copies */
+    size_t offset;       /* the bytes of the first that are sent */
+    uint64_t unpieced;   /* `sent` after the last message that was no piece, and so gets no ACK */
+    struct buf pieces;   /* the start of the message that it is sending */
+
     bool down;         /* its link has failed since the last ACK */
     uint64_t asked_us; /* when the oldest unanswered changes were sent; 0: there are none */
 };
@@ -119,7 +135,8 @@ struct pubsub {
     bool has_roster;                         /* a bit of it has been set */
     bool knows_all;                          /* every worker of the view is a peer */
     bool has_view;
-    bool learning; /* since the first view, some responsive worker has not sent its snapshot */
+    bool lacks_pieces; /* the view has a member without PROTOCOL_MESSAGE_PIECES */
+    bool learning;     /* since the first view, some responsive worker has not sent its snapshot */
     uint64_t learning_us; /* the first turn with a view */
     struct pubsub_member members[LIMIT_MEMBERS];
     LIST_HEAD(, pubsub_peer) peers;
@@ -168,11 +185,26 @@ void pubsub_table_remove(struct pubsub *ps, struct pubsub_subscription *sub);
 /* The topic now has `count` local subscribers. */
 void pubsub_peer_note(struct pubsub *ps, const struct pubsub_topic *topic, uint32_t count);
 
-/* Send a published message. False if the link did not take it. */
-bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer,
-                         const struct pubsub_message *m);
-
 void pubsub_peer_close_all(struct pubsub *ps);
+
+/* pubsub_link.c. The functions that send return false if the link or the queue did not take the message. */
+
+/* Send any message, with the sessions and the counts. */
+bool pubsub_link_send(struct pubsub *ps, struct pubsub_peer *peer, struct msg_PUBSUB m);
+
+/* Send or queue a published message. *copy is NULL for its first peer. Release it after the last. */
+bool pubsub_link_forward(struct pubsub *ps, struct pubsub_peer *peer,
+                         const struct pubsub_message *m, struct pubsub_copy **copy);
+void pubsub_link_release(struct pubsub_copy *copy);
+
+/* Send from the queue, as far as the peer's ACKs allow. */
+void pubsub_link_flush(struct pubsub *ps, struct pubsub_peer *peer);
+
+/* Add a piece to peer->pieces. Returns true if it completes the message. */
+bool pubsub_link_add_piece(struct pubsub *ps, struct pubsub_peer *peer, const struct msg_PUBSUB *m);
+
+/* Drop the queue and the pieces. Both sides disconnect the subscribers that lose a message. */
+void pubsub_link_drop(struct pubsub *ps, struct pubsub_peer *peer);
 
 /* pubsub_publish.c */
 

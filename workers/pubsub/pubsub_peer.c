@@ -16,6 +16,7 @@
 #include "base/hash.h"
 #include "base/number.h"
 #include "base/varint.h"
+#include "core/protocol.h"
 #include "core/ring/pairing.h"
 #include "workers/pubsub/pubsub_impl.h"
 
@@ -95,38 +96,6 @@ static void follow_roster(struct pubsub *ps, const struct pubsub_peer *from, str
 
 /* Sending. */
 
-static bool send_to(struct pubsub *ps, struct pubsub_peer *peer, struct msg_PUBSUB m)
-{
-    m.session = peer->session;
-    m.peer_session = peer->peer_session;
-    m.known = peer->known;
-    m.sent = peer->sent;
-    m.received = peer->received;
-    m.published = ps->published;
-    int rc = ps->links.send(ps->links.context, peer->member, peer->worker,
-                            &(struct msg){.kind = MSG_PUBSUB, .u.PUBSUB = m});
-
-    peer->down |= rc == -ERR_UNAVAILABLE;
-    return rc == 0;
-}
-
-bool pubsub_peer_forward(struct pubsub *ps, struct pubsub_peer *peer,
-                         const struct pubsub_message *m)
-{
-    uint8_t type = m->kind == PUBSUB_SHARD ? PUBSUB_SPUBLISH : PUBSUB_PUBLISH;
-
-    peer->sent++; /* also if the link refuses it: the peer then sees a gap */
-    if (peer->remote &&
-        ps->links.backlog(ps->links.context, peer->member, peer->worker) > PUBSUB_REMOTE_BACKLOG)
-        return false;
-    return send_to(ps, peer,
-                   (struct msg_PUBSUB){.type = type,
-                                       .channel = m->channel,
-                                       .body = m->body,
-                                       .audience = (uint8_t)m->audience,
-                                       .slot = m->slot});
-}
-
 static void send_changes(struct pubsub *ps, struct pubsub_peer *peer, uint64_t base,
                          struct slice entries)
 {
@@ -137,15 +106,16 @@ static void send_changes(struct pubsub *ps, struct pubsub_peer *peer, uint64_t b
     if (peer->asked_us == 0)
         peer->asked_us = ps->now_us;
     peer->probe_us = ps->now_us + PROBE_US;
-    send_to(ps, peer,
-            (struct msg_PUBSUB){
-                .type = PUBSUB_CHANGES,
-                .base = base,
-                .version = ps->version,
-                .events = ps->events,
-                .sentinel_used = ps->sentinel_used,
-                .body = entries,
-                .roster = slice_of(ps->roster, with_roster ? roster_bytes(ps->workers) : 0)});
+    pubsub_link_send(
+        ps, peer,
+        (struct msg_PUBSUB){.type = PUBSUB_CHANGES,
+                            .base = base,
+                            .version = ps->version,
+                            .events = ps->events,
+                            .sentinel_used = ps->sentinel_used,
+                            .body = entries,
+                            .roster =
+                                slice_of(ps->roster, with_roster ? roster_bytes(ps->workers) : 0)});
 }
 
 static bool add_entry(struct buf *out, const struct pubsub_topic *topic, uint32_t count)
@@ -373,8 +343,10 @@ static void request_snapshot(struct pubsub *ps, struct pubsub_peer *peer)
 static void start_session(struct pubsub *ps, struct pubsub_peer *peer, uint64_t session)
 {
     forget_subscriptions(ps, peer);
+    pubsub_link_drop(ps, peer);
     peer->peer_session = session;
     peer->acked = peer->sent = peer->checked = peer->received = peer->published = 0;
+    peer->unpieced = 0;
     peer->snapshot_us = 0;
     peer->asked_us = ps->now_us;
     peer->down = false;
@@ -393,6 +365,8 @@ static void check_for_loss(struct pubsub *ps, struct pubsub_peer *peer, const st
     for (; s != NULL; s = LIST_NEXT(s, link))
         if (gap || (s->last_version > peer->acked && s->first_version <= ps->confirmed))
             ps->clients.disconnect(s);
+    if (gap)
+        buf_free(&peer->pieces);
     peer->received = m->sent;
     peer->published = m->published;
 }
@@ -429,7 +403,7 @@ static int receive_changes(struct pubsub *ps, struct pubsub_peer *peer, const st
     int rc = 0;
 
     if (m->base != 0 && m->base != peer->known) {
-        send_to(ps, peer, (struct msg_PUBSUB){.type = PUBSUB_RESEND});
+        pubsub_link_send(ps, peer, (struct msg_PUBSUB){.type = PUBSUB_RESEND});
         return 0;
     }
     if (m->base == 0)
@@ -448,7 +422,7 @@ static int receive_changes(struct pubsub *ps, struct pubsub_peer *peer, const st
         peer->events = m->events;
         pubsub_publish_merge_events(ps);
     }
-    send_to(ps, peer, (struct msg_PUBSUB){.type = PUBSUB_ACK});
+    pubsub_link_send(ps, peer, (struct msg_PUBSUB){.type = PUBSUB_ACK});
     return 0;
 }
 
@@ -460,7 +434,8 @@ static bool in_view(const struct pubsub *ps, uint16_t member, uint16_t worker)
 int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const struct msg_PUBSUB *m)
 {
     if (m->type < PUBSUB_CHANGES || m->type > PUBSUB_SPUBLISH || m->session == 0 ||
-        m->audience > PUBSUB_IF_MASTER || m->slot >= LIMIT_SLOTS)
+        m->audience > PUBSUB_IF_MASTER || m->slot >= LIMIT_SLOTS ||
+        (m->type >= PUBSUB_PUBLISH && m->version > LIMIT_ELEMENT))
         return -ERR_FORMAT;
     struct pubsub_peer *peer = in_view(ps, member, worker) ? meet(ps, member, worker) : NULL;
 
@@ -479,17 +454,19 @@ int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const st
     if (m->type == PUBSUB_ACK) {
         peer->down = false;
         peer->asked_us = peer->acked == ps->flushed ? 0 : ps->now_us;
+        pubsub_link_flush(ps, peer);
     } else if (m->type == PUBSUB_RESEND) {
         request_snapshot(ps, peer);
-    } else {
-        const struct pubsub_message message = {.kind = m->type == PUBSUB_SPUBLISH ? PUBSUB_SHARD
-                                                                                  : PUBSUB_CHANNEL,
-                                               .channel = m->channel,
-                                               .body = m->body,
-                                               .audience = m->audience,
-                                               .slot = (uint16_t)m->slot};
+    } else if (m->version == 0 || pubsub_link_add_piece(ps, peer, m)) {
+        const struct pubsub_message message = {
+            .kind = m->type == PUBSUB_SPUBLISH ? PUBSUB_SHARD : PUBSUB_CHANNEL,
+            .channel = m->channel,
+            .body = m->version == 0 ? m->body : buf_slice(&peer->pieces),
+            .audience = m->audience,
+            .slot = (uint16_t)m->slot};
 
         pubsub_publish_received(ps, &message);
+        buf_free(&peer->pieces);
     }
     return 0;
 }
@@ -499,8 +476,10 @@ void pubsub_link_down(struct pubsub *ps, uint16_t member, uint16_t worker)
     struct pubsub_peer *peer =
         in_view(ps, member, worker) ? ps->members[member].peers[worker] : NULL;
 
-    if (peer != NULL)
-        peer->down = true;
+    if (peer == NULL)
+        return;
+    peer->down = true;
+    pubsub_link_drop(ps, peer);
 }
 
 /* Members. */
@@ -512,6 +491,7 @@ static void close_member(struct pubsub *ps, struct pubsub_member *member)
 
         if (peer != NULL) {
             forget_subscriptions(ps, peer);
+            pubsub_link_drop(ps, peer);
             LIST_REMOVE(peer, link);
             free(peer);
         }
@@ -568,6 +548,7 @@ void pubsub_view(struct pubsub *ps, const struct ring_view *view)
 {
     ASSERT(ps->links.send != NULL);
     ps->self = view->self;
+    ps->lacks_pieces = ring_protocol(view) < PROTOCOL_MESSAGE_PIECES;
     move_remote_members(ps, view);
     for (uint16_t i = 0; i < LIMIT_MEMBERS; i++) {
         const struct member *m = &view->members[i];

@@ -131,7 +131,8 @@ static bool is_backed_up(const struct pubsub *ps, const struct pubsub_peer *targ
 {
     for (const struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target)
         if (!peer->remote && pubsub_is_responsive(ps, peer) &&
-            ps->links.backlog(ps->links.context, peer->member, peer->worker) > LIMIT_PUBSUB_BACKLOG)
+            (peer->queued_bytes > 0 || ps->links.backlog(ps->links.context, peer->member,
+                                                         peer->worker) > LIMIT_PUBSUB_BACKLOG))
             return true;
     return false;
 }
@@ -148,15 +149,31 @@ static int64_t forward(struct pubsub *ps, const struct route *route, struct pubs
                        enum pubsub_kind kind, struct slice channel, struct slice body)
 {
     struct pubsub_message m = {.kind = kind, .channel = channel, .body = body, .slot = route->slot};
+    struct pubsub_copy *copy = NULL;
     uint64_t count = 0;
 
     ps->published++;
     for (struct pubsub_peer *peer = targets; peer != NULL; peer = peer->next_target) {
         m.audience = audience_at(route, peer);
-        if (pubsub_peer_forward(ps, peer, &m) && pubsub_is_responsive(ps, peer))
+        if (pubsub_link_forward(ps, peer, &m, &copy) && pubsub_is_responsive(ps, peer))
             count += peer->receivers;
     }
+    pubsub_link_release(copy);
     return (int64_t)count;
+}
+
+const char *pubsub_refusal(const struct pubsub *ps, const struct slice *argv)
+{
+    static_assert(LIMIT_PUBSUB_CHANNEL == 65568 && LIMIT_VALUE == 8388608 &&
+                  LIMIT_ELEMENT == 134217728);
+    if (argv[1].len > LIMIT_PUBSUB_CHANNEL)
+        return "ERR channel or message exceeds maximum allowed size (65568 bytes in a channel)";
+    if (ps->lacks_pieces && argv[2].len > LIMIT_VALUE)
+        return "ERR channel or message exceeds maximum allowed size (8388608 bytes in a message, "
+               "until all nodes are upgraded)";
+    return argv[2].len > LIMIT_ELEMENT ? "ERR channel or message exceeds maximum allowed size "
+                                         "(134217728 bytes in a message)"
+                                       : NULL;
 }
 
 int64_t pubsub_publish(struct pubsub *ps, enum pubsub_kind kind, struct slice channel,

@@ -158,6 +158,16 @@ static inline bool short_header(size_t *position, const uint8_t *data, size_t le
     return true;
 }
 
+/* Publish/subscribe is the same in every database, so the command checks the length of its message itself. */
+static bool is_at_message(const struct resp_parser *p, const uint8_t *data)
+{
+    if (p->skipping || p->argc != 2)
+        return false;
+    struct slice name = slice_of(data + (uintptr_t)p->argv[0].data, p->argv[0].len);
+
+    return slice_is_word(name, "publish") || slice_is_word(name, "spublish");
+}
+
 static enum resp_status bulk_header(struct resp_parser *p, const uint8_t *data, size_t len,
                                     const struct resp_limits *limits)
 {
@@ -173,9 +183,11 @@ static enum resp_status bulk_header(struct resp_parser *p, const uint8_t *data, 
     if (limits->unauthenticated &&
         (n > LIMIT_STRANGER_BULK || p->position + (size_t)n + 2 > LIMIT_STRANGER_QUERY))
         return fail(p, "unauthenticated bulk length");
-    if ((size_t)n > limits->max_bulk || p->position + (size_t)n + 2 > limits->max_command) {
+    bool fits = (size_t)n <= limits->max_bulk || is_at_message(p, data);
+
+    if (!fits || p->position + (size_t)n + 2 > limits->max_command) {
         if (!p->skipping)
-            p->too_long = (size_t)n <= limits->max_bulk;
+            p->too_long = fits;
         p->skipping = true;
     }
     p->bulk = n;

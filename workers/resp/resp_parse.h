@@ -18,8 +18,9 @@
 #define RESP_ERROR_SIZE  64
 
 struct resp_limits {
-    uint32_t max_args;    /* arguments of one command */
-    uint32_t max_bulk;    /* bytes of one argument that is kept; larger ones are skipped */
+    uint32_t max_args; /* arguments of one command */
+    uint32_t
+        max_bulk; /* bytes of one argument that is kept; larger ones are skipped, but in PUBLISH */
     uint32_t max_command; /* bytes of one command that are kept */
     bool unauthenticated; /* the small limits of a client that has not given its password */
 };

@@ -265,7 +265,7 @@ static void reply_select(const struct script_runner *r, struct slice index, stru
 static void publish(struct script_runner *r, bool sharded, const struct slice *argv,
                     struct resp_out *reply)
 {
-    const char *error = cmd_publish_refusal(argv);
+    const char *error = pubsub_refusal(r->engine->pubsub, argv);
     int64_t count = error == NULL ? pubsub_count(r->engine->pubsub,
                                                  sharded ? PUBSUB_SHARD : PUBSUB_CHANNEL, argv[1])
                                   : -1;

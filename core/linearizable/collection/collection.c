@@ -120,7 +120,7 @@ static void delete_item(struct collection *c, uint64_t id)
 
     c->key.head.size--;
     if (!has_type(c, DATA_LIST)) {
-        collection_items_read(c, id, &item);
+        collection_items_read(c, id, COLLECTION_VALUE, &item);
         collection_index_remove(c, item.member, id);
     }
     collection_items_replace(c, id, NULL);
@@ -189,10 +189,13 @@ void collection_insert_item(struct collection *c, uint64_t rank, struct item ite
 static void rebuild(struct collection *c, uint64_t rank, uint64_t count, uint64_t tail)
 {
     const struct data_head old = c->key.head;
+    const bool omits_values = c->omits_values;
     struct item_batch kept = {0};
 
+    c->omits_values = false;
     collection_copy(c, rank, count, &kept);
     collection_copy(c, stored_size(c) - tail, tail, &kept);
+    c->omits_values = omits_values;
     data_key_reset(c->txn, &c->key, old.type);
     c->key.head.first_field_ms = old.first_field_ms;
     c->key.head.last_field_ms = old.last_field_ms;
@@ -221,7 +224,7 @@ enum data_type collection_open_any(struct data_txn *txn, struct slice name, stru
 {
     c->txn = txn;
     c->changed = c->unrecorded = false;
-    c->stale_times = false;
+    c->stale_times = c->omits_values = false;
     c->direction = 0;
     c->tree.expected = (struct rank_range){0};
     c->expired = c->offsets[0] = 0;
@@ -259,7 +262,7 @@ void collection_create(struct data_txn *txn, struct slice name, enum data_type t
     c->txn = txn;
     c->changed = true;
     c->unrecorded = false;
-    c->stale_times = false;
+    c->stale_times = c->omits_values = false;
     c->direction = 0;
     c->tree.expected = (struct rank_range){0};
     c->expired = c->offsets[0] = 0;
@@ -343,7 +346,7 @@ __attribute__((always_inline)) static inline void read_rank(struct collection *c
         *item = (struct item){item->member, .score = leaf->entries[at].score};
         data_txn_charge(c->txn, INLINE_READ_COST + item->member.len);
     } else {
-        collection_items_read(c, id, item);
+        collection_items_read(c, id, omitted_part(c), item);
     }
 }
 
@@ -511,7 +514,7 @@ static bool entry_is_before(void *context, struct rank_entry *entry)
         size_t at = ((uintptr_t)entry - (uintptr_t)leaf->entries) / sizeof *entry;
 
         if (at > RANK_TREE_LEAF || !rank_tree_member(leaf, at, &item.member))
-            collection_items_read(search->c, entry->first, &item);
+            collection_items_read(search->c, entry->first, COLLECTION_VALUE, &item);
         entry->score = item.score;
     }
     return item_is_before(search, &item);
@@ -596,7 +599,11 @@ bool collection_find(struct collection *c, struct slice member, struct item *ite
                lender(c)->find(c->txn, c->key.lent, member, item) &&
                data_txn_charge(c->txn, item->value.len);
     c->found = collection_find_id(c, member, item);
-    return c->found != 0 && !is_expired(c, item);
+    if (c->found == 0 || is_expired(c, item))
+        return false;
+    if (item_lacks_value(item) && !c->omits_values)
+        collection_items_read(c, c->found, COLLECTION_PARTS, item);
+    return true;
 }
 
 static bool id_is_at_most(void *context, struct rank_entry *entry)

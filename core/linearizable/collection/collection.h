@@ -31,6 +31,8 @@ struct collection {
     bool changed;     /* collection_save() will write the key, which breaks a WATCH */
     bool unrecorded;  /* the caller records its changes in the change stream itself */
     bool stale_times; /* collection_save() must find the first and the last expiry of the fields */
+    bool
+        omits_values; /* the caller sets it if it needs only the length of a value in pieces: see item_lacks_value() */
     int8_t direction; /* for the lender's `put` */
     uint64_t expired; /* fields that are stored after the last rank (hash_expiry.h) */
     struct collection_layout layout;

@@ -63,7 +63,8 @@ static bool add_items(const struct pass *p, struct slice suffix, struct slice va
     const struct collection *c = p->c;
     struct collection_items items;
     struct item item;
-    bool valid = collection_layout_open_row(suffix, value, &items);
+    bool valid = collection_layout_open_row(suffix, value, &items) &&
+                 items.in_pieces[COLLECTION_MEMBER] + items.in_pieces[COLLECTION_VALUE] == 0;
 
     for (uint64_t id; collection_layout_next_item(&items, &id, &value);) {
         bool is_packed = id > c->layout.first_packed - 1;

@@ -19,7 +19,7 @@ struct collection_audit {
 enum collection_verdict {
     COLLECTION_UNFINISHED,
     COLLECTION_SOUND,
-    COLLECTION_UNPROVEN /* also for trimmed items, and if new members have index rows or old ones have copies */
+    COLLECTION_UNPROVEN /* also for trimmed items or pieces, and if new members have index rows or old ones have copies */
 };
 
 /* Go on until the transaction has read `most_bytes`. The collection has element rows. */

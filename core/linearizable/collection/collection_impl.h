@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/collection/collection.h"
+#include "core/linearizable/collection/collection_pieces.h"
 
 static inline bool is_inline(const struct collection *c)
 {
@@ -111,7 +112,15 @@ static inline bool is_large(const struct collection *c)
 
 /* collection_items.c: the items in element rows. A change counts their bytes. */
 
-void collection_items_read(struct collection *c, uint64_t id, struct item *item);
+/* It reads no pieces of the part `omitted` and those after it. Such a string gets its length, and NULL for its bytes. */
+void collection_items_read(struct collection *c, uint64_t id, enum collection_part omitted,
+                           struct item *item);
+
+/* For the items that the command gets. */
+static inline enum collection_part omitted_part(const struct collection *c)
+{
+    return c->omits_values ? COLLECTION_VALUE : COLLECTION_PARTS;
+}
 
 /* Returns the item's id. */
 uint64_t collection_items_add(struct collection *c, struct item item);
@@ -121,7 +130,7 @@ size_t collection_items_replace(struct collection *c, uint64_t id, const struct 
 
 /* collection_index.c: the item ids of members. The head's size must have changed before the index does. */
 
-/* Returns 0 if the member is absent. */
+/* Returns 0 if the member is absent. It reads no value from pieces. */
 uint64_t collection_index_find(struct collection *c, struct slice member, struct item *item);
 void collection_index_add(struct collection *c, struct slice member, uint64_t id);
 void collection_index_remove(struct collection *c, struct slice member, uint64_t id);
@@ -170,8 +179,9 @@ bool collection_trimmed_applies(const struct collection *c, uint64_t count);
 /* Call this before the items leave the tree. */
 void collection_trimmed_add(struct collection *c, uint64_t rank, uint64_t count);
 
-/* About what the deletion of an item logs. */
-#define COLLECTION_DELETE_BYTES 32
+/* About what the deletion of an item logs, and what it counts toward request_memory. */
+#define COLLECTION_DELETE_BYTES  32
+#define COLLECTION_DELETE_MEMORY 512
 
 /* Is it cheaper to copy the `kept` items from `rank` on than to delete the others? A disk that is filling up may have
  * no room for a copy, so then their bytes count too. */
@@ -180,6 +190,11 @@ static inline bool collection_prefers_copy(struct collection *c, uint64_t rank, 
     const struct data_leader *leader = c->txn->keyspace->leader;
     uint64_t removed = stored_size(c) - kept;
 
+    /* A few items in pieces can cost more than many deletions. */
+    if (kept > 0 && !is_inline(c) && c->key.head.bytes > COLLECTION_ROW_STRING &&
+        c->key.head.bytes / COLLECTION_DELETE_MEMORY > removed && kept < removed &&
+        collection_pieces_exist(c->txn, c->key.head.generation))
+        return false;
     /* Such a trim costs about one item for each leaf. A few items are still copied, because they may fit the head. */
     if (kept > COLLECTION_INLINE_ITEMS && collection_trimmed_applies(c, removed))
         removed /= RANK_TREE_LEAF;

@@ -79,7 +79,7 @@ uint64_t collection_index_find(struct collection *c, struct slice member, struct
     struct slice value;
 
     if (id != 0) {
-        collection_items_read(c, id, item);
+        collection_items_read(c, id, COLLECTION_VALUE, item);
         if (slice_equal(item->member, member))
             return collection_ok(c) ? id : 0;
         if (collection_layout_short_hash(hash_of(c, item->member)) !=
@@ -92,7 +92,7 @@ uint64_t collection_index_find(struct collection *c, struct slice member, struct
     if (value.len > 0)
         *item = (struct item){.member = value};
     else
-        collection_items_read(c, id, item);
+        collection_items_read(c, id, COLLECTION_VALUE, item);
     if (!slice_equal(item->member, member))
         data_txn_fail(c->txn,
                       hash128_equal(hash_of(c, item->member), hash) ? -ERR_EXISTS : -ERR_CORRUPT);

@@ -52,9 +52,13 @@ bool collection_layout_is_packed(struct slice head_row)
     struct data_head head;
     struct rank_root root;
 
-    return data_row_decode_head(head_row, &head, &name, &value) == 0 &&
-           data_head_has_items(&head) && head.type != DATA_STREAM &&
-           collection_layout_decode(&head, value, &layout, &root) && layout.first_packed != 0;
+    if (data_row_decode_head(head_row, &head, &name, &value) != 0 || !data_head_has_items(&head))
+        return false;
+    if (head.type != DATA_STREAM)
+        return collection_layout_decode(&head, value, &layout, &root) && layout.first_packed != 0;
+    for (size_t i = 0; i < COLLECTION_STREAM_NUMBERS; i++)
+        varint_take(&value, &(uint64_t){0});
+    return value.len > 0;
 }
 
 bool collection_layout_stays_plain(struct slice key)
@@ -100,6 +104,30 @@ bool collection_layout_open_page(uint64_t id, struct slice value, struct collect
     return true;
 }
 
+bool collection_layout_take_pieces(struct slice *row, uint64_t bytes[COLLECTION_PARTS])
+{
+    struct slice rest = *row;
+    uint64_t member, value;
+
+    bytes[COLLECTION_MEMBER] = bytes[COLLECTION_VALUE] = 0;
+    if (!varint_take(&rest, &member) || member - COLLECTION_PIECES_OFFSET > LIMIT_STREAM_ENTRY ||
+        !varint_take(&rest, &value) || value > LIMIT_ELEMENT ||
+        member + value == COLLECTION_PIECES_OFFSET)
+        return false;
+    bytes[COLLECTION_MEMBER] = member - COLLECTION_PIECES_OFFSET;
+    bytes[COLLECTION_VALUE] = value;
+    *row = rest;
+    return true;
+}
+
+struct slice collection_layout_store_pieces(const uint64_t bytes[COLLECTION_PARTS],
+                                            uint8_t out[COLLECTION_PARTS * VARINT_MAX])
+{
+    uint8_t *p = varint_store(out, COLLECTION_PIECES_OFFSET + bytes[COLLECTION_MEMBER]);
+
+    return slice_of(out, (size_t)(varint_store(p, bytes[COLLECTION_VALUE]) - out));
+}
+
 bool collection_layout_open_row(struct slice suffix, struct slice value,
                                 struct collection_items *items)
 {
@@ -114,7 +142,8 @@ bool collection_layout_open_row(struct slice suffix, struct slice value,
         return suffix.len == 2 + len && suffix.data[1 + len] == 0 &&
                (id + 1) % COLLECTION_PAGE_IDS == 0 && collection_layout_open_page(id, value, items);
     *items = (struct collection_items){.id = id, .bytes = value};
-    return value.len > 0;
+    collection_layout_take_pieces(&items->bytes, items->in_pieces);
+    return items->bytes.len > 0;
 }
 
 bool collection_layout_next_item(struct collection_items *items, uint64_t *id, struct slice *item)

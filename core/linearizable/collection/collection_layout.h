@@ -27,7 +27,10 @@ bool collection_layout_decode(const struct data_head *head, struct slice inline_
 size_t collection_layout_encode(const struct collection_layout *layout,
                                 const struct rank_root *root, uint8_t out[COLLECTION_LAYOUT_BYTES]);
 
-/* Does a collection with this head row need PROTOCOL_PACKED_ITEMS? False for any other value. */
+/* The numbers in the inline value of a stream that has never had pieces (core/linearizable/stream/stream_row.h). */
+#define COLLECTION_STREAM_NUMBERS 13
+
+/* Does a collection or stream with this head row need PROTOCOL_PACKED_ITEMS? False for any other value. */
 bool collection_layout_is_packed(struct slice head_row);
 
 /* Is this the key of a node, a page or a bucket? A command needs a few bytes of those, so compression would double its cost. */
@@ -44,11 +47,17 @@ static inline bool collection_layout_may_page(const struct collection_layout *la
 struct slice collection_layout_page_key(struct data_row_key *key, uint64_t epoch,
                                         uint64_t generation, uint64_t id);
 
+/* Remove the numbers from the start of a row that say how many bytes are in pieces. False, with zeros, if it has none. */
+bool collection_layout_take_pieces(struct slice *row, uint64_t bytes[COLLECTION_PARTS]);
+struct slice collection_layout_store_pieces(const uint64_t bytes[COLLECTION_PARTS],
+                                            uint8_t out[COLLECTION_PARTS * VARINT_MAX]);
+
 /* The items of a page or an item row. */
 struct collection_items {
     uint64_t id; /* of the next slot */
     bool is_page;
     struct slice lengths, bytes;
+    uint64_t in_pieces[COLLECTION_PARTS]; /* the bytes that the item of an item row lacks */
 };
 
 /* `suffix` follows the generation in the row's key. False if the key or the page is malformed. */

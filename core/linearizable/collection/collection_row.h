@@ -14,6 +14,7 @@
  * numbers of buckets and of index rows. collection_layout.h reads them, and these element rows:
  *
  *   row     suffix                     value
+ *   piece   n, item id(n), part(1), index(2)   DATA_EXTENT bytes of a string, or its end; only if it is packed
  *   node    0x10 + n, node id(n)       see below
  *   item    0x20 + n, item id(n)       one item
  *   page    0x20 + n, item id(n), 0x00 slots(1), a length(1) for each slot, their items; only if it is packed
@@ -27,6 +28,10 @@
  *
  * PAGE. Page k has a slot for each id from 32k on, and its key has the id 32k + 31. A slot of length 0 is empty. An item is
  * either in its page or in an item row. A page without items has no row.
+ *
+ * PIECES. A new member (part 0) or value (part 1) above COLLECTION_ROW_STRING bytes is in pieces. Its item has an item row, in
+ * which that string is empty. The row starts with two more numbers: 2^32 + the member's bytes in pieces, and the value's.
+ * Pieces are as long as the extents of a string. But those are numbered within a generation, which here has many strings.
  *
  * BUCKET. An entry has the top 56 bits of the hash, little-endian. They are unique among the entries, which have no order.
  * A member has either an entry in the bucket for its hash, or an index row. Buckets are numbered from 1, and each has a row.
@@ -72,7 +77,14 @@
 /* No value is this long, so a field without an expiry needs no flag. */
 #define COLLECTION_EXPIRY_OFFSET ((uint64_t)1 << 32)
 
+/* Likewise, no item starts with a length this large. */
+#define COLLECTION_PIECES_OFFSET ((uint64_t)1 << 32)
+#define COLLECTION_ROW_STRING    (1u << 20)
+
+enum collection_part { COLLECTION_MEMBER, COLLECTION_VALUE, COLLECTION_PARTS };
+
 enum collection_row {
+    COLLECTION_PIECE = 0x00,
     COLLECTION_NODE = 0x10,
     COLLECTION_ITEM = 0x20,
     COLLECTION_INDEX = 0x30,

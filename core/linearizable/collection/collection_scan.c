@@ -129,7 +129,7 @@ uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
         }
         cursor = position;
         scan.left = count - min_u64(seen, count);
-        collection_items_read(c, id, &item);
+        collection_items_read(c, id, omitted_part(c), &item);
         if (collection_ok(c) && !is_expired(c, &item))
             item_batch_add(c->txn, batch, item);
         if (++scan.from.low == 0 && ++scan.from.high == 0)

@@ -68,7 +68,7 @@ static struct slice delete_items(struct collection *list, struct slice ids, uint
             fail_corrupt(list);
             break;
         }
-        collection_items_read(list, id, &item);
+        collection_items_read(list, id, COLLECTION_MEMBER, &item);
         size_t len = collection_items_replace(list, id, NULL);
 
         txn->reclaimed_bytes += len;

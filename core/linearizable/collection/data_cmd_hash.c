@@ -10,6 +10,15 @@ static bool open_hash(struct data_call *call, struct collection *hash)
     return collection_open(call, 1, DATA_HASH, hash);
 }
 
+/* For a command that needs at most the lengths of values. */
+static bool open_fields(struct data_call *call, struct collection *hash)
+{
+    bool opened = open_hash(call, hash);
+
+    hash->omits_values = true;
+    return opened;
+}
+
 /* Set the field in argument 2, and save. */
 static void set_field(struct data_call *call, struct collection *hash, struct slice value,
                       uint64_t expiry_ms, const char *event)
@@ -55,7 +64,7 @@ void data_cmd_hsetnx(struct data_call *call)
     struct collection hash;
     struct item item;
 
-    if (!open_hash(call, &hash))
+    if (!open_fields(call, &hash))
         return;
     bool exists = collection_find(&hash, call->argv[2], &item);
     if (!exists)
@@ -97,7 +106,7 @@ void data_cmd_hexists(struct data_call *call)
     struct collection hash;
     struct item item;
 
-    if (open_hash(call, &hash))
+    if (open_fields(call, &hash))
         resp_integer(call->reply, collection_find(&hash, call->argv[2], &item));
 }
 
@@ -106,7 +115,7 @@ void data_cmd_hstrlen(struct data_call *call)
     struct collection hash;
     struct item item;
 
-    if (open_hash(call, &hash))
+    if (open_fields(call, &hash))
         resp_integer(call->reply,
                      collection_find(&hash, call->argv[2], &item) ? (int64_t)item.value.len : 0);
 }
@@ -122,7 +131,7 @@ static void reply_all(struct data_call *call, bool fields, bool values)
     else
         resp_array(call->reply, collection_size(&hash));
     collection_expect(&hash, 0, collection_size(&hash), false);
-    hash.tree.expected.names_only = !values;
+    hash.tree.expected.names_only = hash.omits_values = !values;
     for (uint64_t rank = 0; rank < collection_size(&hash) && collection_ok(&hash); rank++) {
         struct item item = collection_at(&hash, rank);
 

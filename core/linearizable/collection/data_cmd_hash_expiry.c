@@ -89,6 +89,7 @@ static void change_expiries(struct data_call *call, uint32_t at,
 
     if (!open_hash(call, &hash))
         return;
+    hash.omits_values = true;
     resp_array(call->reply, call->argc - at - 2);
     DATA_FOR_ELEMENTS (i, call, at + 2, 1) {
         if (!collection_find(&hash, call->argv[i], &item))
@@ -150,6 +151,7 @@ static void reply_expiries(struct data_call *call, uint64_t since_ms, uint64_t u
 
     if (!check_count(call, 2, 1, DATA_SYNTAX_ERROR) || !open_hash(call, &hash))
         return;
+    hash.omits_values = true;
     resp_array(call->reply, call->argc - 4);
     DATA_FOR_ELEMENTS (i, call, 4, 1) {
         if (!collection_find(&hash, call->argv[i], &item))

@@ -49,7 +49,7 @@ static bool entry_is_at_or_before(void *context, struct rank_entry *entry)
     if (__builtin_isnan(entry->score)) {
         struct item item;
 
-        collection_items_read(place->c, entry->first, &item);
+        collection_items_read(place->c, entry->first, COLLECTION_VALUE, &item);
         entry->score = (double)item.expiry_ms;
     }
     return is_at_or_before(place, entry->score, entry->first);
@@ -121,6 +121,17 @@ static void note_removed(struct collection *c, const struct item *item)
     }
 }
 
+static uint64_t expiry_at(struct collection *c, uint64_t rank)
+{
+    bool omits_values = c->omits_values;
+
+    c->omits_values = true;
+    uint64_t expiry_ms = collection_at(c, rank).expiry_ms;
+
+    c->omits_values = omits_values;
+    return expiry_ms;
+}
+
 void hash_expiry_save(struct collection *c)
 {
     struct data_head *head = &c->key.head;
@@ -134,10 +145,10 @@ void hash_expiry_save(struct collection *c)
         c->expired = 0;
         return;
     }
-    head->last_field_ms = collection_at(c, 0).expiry_ms;
+    head->last_field_ms = expiry_at(c, 0);
     head->has_expired_fields = c->expired > 0;
     if (c->expired == 0)
-        head->first_field_ms = collection_at(c, stored_size(c) - 1).expiry_ms;
+        head->first_field_ms = expiry_at(c, stored_size(c) - 1);
 }
 
 bool hash_expiry_verify(struct collection *c, uint64_t rank, struct slice field)
@@ -204,11 +215,12 @@ bool hash_expiry_put(struct collection *c, struct item item)
 void hash_expiry_set(struct collection *c, struct slice field, struct item found,
                      uint64_t expiry_ms)
 {
-    uint8_t *value = data_txn_scratch(c->txn, found.value.len);
+    uint8_t *value = item_lacks_value(&found) ? NULL : data_txn_scratch(c->txn, found.value.len);
 
-    if (value == NULL)
+    if (!collection_ok(c))
         return;
-    memcpy(value, found.value.data, found.value.len);
+    if (value != NULL)
+        slice_copy(value, found.value);
     collection_record_expiry(c, field, expiry_ms);
     replace(c, c->found, &found,
             (struct item){field, slice_of(value, found.value.len), .expiry_ms = expiry_ms});
@@ -217,13 +229,14 @@ void hash_expiry_set(struct collection *c, struct slice field, struct item found
 bool hash_expiry_delete(struct collection *c, struct slice field)
 {
     struct item item;
+    uint64_t id = collection_find_id(c, field, &item);
 
-    if (!collection_find(c, field, &item))
+    if (id == 0 || is_expired(c, &item))
         return false;
     collection_record_deletion(c, field);
     data_txn_count_removed(c->txn, 1);
     note_removed(c, &item);
-    collection_remove_items(c, rank_of(c, c->found, item.expiry_ms), 1);
+    collection_remove_items(c, rank_of(c, id, item.expiry_ms), 1);
     return true;
 }
 
@@ -241,6 +254,7 @@ static uint32_t delete_expired(struct data_txn *txn, struct slice name, uint32_t
     uint64_t work = (name.len + c.key.inline_len) / BYTES_PER_FIELD;
 
     ASSERT(c.expired > 0 || !collection_ok(&c));
+    c.omits_values = true;
     collection_expect(&c, collection_size(&c), c.expired, true);
     do {
         struct item item = collection_at(&c, stored_size(&c) - 1);

@@ -16,6 +16,12 @@ struct item {
     };
 };
 
+/* The value is in pieces, which were not read. A change of the same field to such an item keeps them. */
+static inline bool item_lacks_value(const struct item *item)
+{
+    return item->value.len > 0 && item->value.data == NULL;
+}
+
 /* Like data_txn_pause(), after a step on an item in memory. That is far less work than a row access. */
 static inline bool item_pause(struct data_txn *txn)
 {

@@ -141,7 +141,7 @@ static struct slice take_string(struct reader *r, struct slice *rest)
 {
     buf_clear(&r->string);
     if (reading(r))
-        r->error = rdb_read_string(rest, &r->string);
+        r->error = rdb_read_part(r->txn, rest, &r->string);
     /* A small payload can unpack to megabytes. */
     data_txn_charge(r->txn, buf_len(&r->string));
     return reading(r) && buf_len(&r->string) > 0 ? buf_slice(&r->string) : slice_str("");
@@ -177,6 +177,8 @@ static void add_text(struct reader *r, struct slice text)
 {
     double score = 0;
 
+    if (text.len > LIMIT_ELEMENT && r->error == 0)
+        r->error = -ERR_LIMIT;
     if (!data_txn_pause(r->txn) || !reading(r))
         return;
     if (r->type == DATA_LIST || r->type == DATA_SET) {

@@ -194,6 +194,7 @@ struct data_txn {
     uint64_t probe_work;     /* see data_probe.h */
     struct slice cursor;     /* the key of the row at the host's cursor; empty if that is invalid */
     struct buf scratch;
+    struct buf element;                   /* the last one that was read from pieces */
     uint64_t read_limit;                  /* for bytes_read */
     uint64_t row_memory;                  /* of the changed rows */
     uint64_t held;                        /* other memory of the current command */

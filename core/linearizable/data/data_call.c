@@ -16,10 +16,8 @@
     "ERR a sharded database allows no leases, locks or revisions in a transaction or script; "     \
     "nothing was changed"
 
-#define LONG_KEY    "ERR key exceeds maximum allowed size (65536 bytes)"
-#define LONG_VALUE  "ERR string exceeds maximum allowed size (8388608 bytes)"
-#define LONG_STRING "ERR string exceeds maximum allowed size (536870912 bytes)"
-static_assert(LIMIT_KEY == 65536 && LIMIT_VALUE == 8388608 && LIMIT_STRING == 536870912, "texts");
+#define LONG_KEY "ERR key exceeds maximum allowed size (65536 bytes)"
+static_assert(LIMIT_KEY == 65536, "texts");
 
 /* By line of the table. The leader's argument of CMD_FILTERS_KEYS counts toward the arity. */
 static const struct data_command commands[] = {
@@ -76,11 +74,11 @@ static bool check(struct data_call *call)
             continue;
         if (is_key(command, i))
             return data_call_check_key(call, i);
-        uint32_t most =
-            command->flags & CMD_LARGE_VALUES ? data_txn_string_limit(call->txn) : LIMIT_VALUE;
+        uint32_t most = command->flags & CMD_LARGE_VALUES ? data_txn_string_limit(call->txn)
+                                                          : data_txn_element_limit(call->txn);
 
         if (len > most)
-            return data_call_limit(call, most == LIMIT_VALUE ? LONG_VALUE : LONG_STRING);
+            return data_call_limit(call, data_txn_size_error(most));
     }
     return true;
 }

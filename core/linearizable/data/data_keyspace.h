@@ -232,7 +232,7 @@ struct data_keyspace {
     /* After -ERR_COLD the transaction may go on reading, and the host fetches all that it misses together (data_probe.h). */
     bool allows_probes;
 
-    /* Collections may get pages and buckets. That needs PROTOCOL_PACKED_ITEMS. */
+    /* Collections may get pages, buckets and pieces. That needs PROTOCOL_PACKED_ITEMS. */
     bool packs;
 
     /* The database may get durability everysec. That needs PROTOCOL_EVERYSEC. */

@@ -70,6 +70,15 @@ void data_txn_fail(struct data_txn *txn, int error)
     fail_with(txn, error, failure_text(error));
 }
 
+const char *data_txn_size_error(uint32_t limit)
+{
+    static_assert(LIMIT_VALUE == 8388608 && LIMIT_ELEMENT == 134217728 &&
+                  LIMIT_STRING == 536870912);
+    return limit == LIMIT_VALUE     ? "ERR string exceeds maximum allowed size (8388608 bytes)"
+           : limit == LIMIT_ELEMENT ? "ERR string exceeds maximum allowed size (134217728 bytes)"
+                                    : "ERR string exceeds maximum allowed size (536870912 bytes)";
+}
+
 bool data_txn_needs_leader(struct data_txn *txn)
 {
     if (txn->keyspace->leader != NULL && txn->keyspace->leader->follows)
@@ -90,7 +99,8 @@ bool data_txn_charge(struct data_txn *txn, uint64_t bytes)
 
 static uint64_t memory_of(const struct data_txn *txn)
 {
-    uint64_t bytes = txn->request_bytes + txn->row_memory + txn->held + txn->scratch.capacity;
+    uint64_t bytes = txn->request_bytes + txn->row_memory + txn->held + txn->scratch.capacity +
+                     buf_len(&txn->element);
 
     /* The host copies the changes into rows. */
     if (data_change_is_on(txn))
@@ -102,10 +112,11 @@ static uint64_t memory_of(const struct data_txn *txn)
     return bytes;
 }
 
-/* The reply to a client that has waited travels in one message. */
+/* Before PROTOCOL_MESSAGE_PIECES, the reply to a client that has waited travels in one message. */
 static bool reply_has_pieces(const struct data_txn *txn)
 {
-    return data_txn_allows_large(txn) && (txn->wait == NULL || !txn->wait->woken);
+    return data_txn_allows_large(txn) &&
+           (txn->keyspace->packs || txn->wait == NULL || !txn->wait->woken);
 }
 
 uint64_t data_reply_limit(const struct data_txn *txn)
@@ -230,15 +241,6 @@ bool data_txn_get(struct data_txn *txn, struct slice key, struct slice *value)
 {
     txn->accesses++;
     return txn->error == 0 && data_txn_read(txn, key, value);
-}
-
-size_t data_txn_row_size(struct data_txn *txn, struct slice key)
-{
-    struct slice value = {0};
-
-    if (!data_txn_read(txn, key, &value))
-        data_txn_fail(txn, -ERR_CORRUPT);
-    return txn->error == 0 ? value.len : 0;
 }
 
 /* Go on from a deleted row, with pauses. Returns the keyspace's last result. */
@@ -622,6 +624,7 @@ static void release(struct data_txn *txn)
         txn->keyspace->leader->added = txn->error == 0 && data_adds(txn);
     }
     buf_free(&txn->scratch);
+    buf_free(&txn->element);
     data_txn_drop_packed_rows(txn);
     txn->keyspace = NULL;
 }

@@ -31,6 +31,14 @@ static inline uint32_t data_txn_string_limit(const struct data_txn *txn)
     return data_txn_allows_large(txn) ? LIMIT_STRING : LIMIT_VALUE;
 }
 
+static inline uint32_t data_txn_element_limit(const struct data_txn *txn)
+{
+    return txn->keyspace->packs ? LIMIT_ELEMENT : LIMIT_VALUE;
+}
+
+/* The error for a string above LIMIT_VALUE, LIMIT_ELEMENT or LIMIT_STRING. */
+const char *data_txn_size_error(uint32_t limit);
+
 static inline void data_txn_depend(struct data_txn *txn, enum data_dependency dependency)
 {
     struct data_leader *leader = txn->keyspace->leader;
@@ -98,9 +106,6 @@ static inline void data_txn_omit_values(struct data_txn *txn, bool on)
     if (txn->keyspace->leader != NULL)
         txn->keyspace->leader->omits_values = on;
 }
-
-/* The length of a row that must exist. */
-size_t data_txn_row_size(struct data_txn *txn, struct slice key);
 
 /* Write a row whose value is the concatenation of `count` parts, or delete a row. The arguments may
  * point into the row that was read last. */

@@ -254,6 +254,11 @@ static int read_string(struct slice *p, size_t most, struct buf *out)
     return rc;
 }
 
+int rdb_read_part(const struct data_txn *txn, struct slice *p, struct buf *out)
+{
+    return read_string(p, txn->keyspace->packs ? LIMIT_STRING : LIMIT_VALUE, out);
+}
+
 int rdb_read_string(struct slice *p, struct buf *out)
 {
     return read_string(p, LIMIT_VALUE, out);

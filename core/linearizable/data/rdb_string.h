@@ -47,6 +47,8 @@ int rdb_write_footer(struct data_txn *txn, struct buf *out, uint8_t rdb_version)
 int rdb_read_length(struct slice *p, uint64_t *len);
 int rdb_read_string(struct slice *p, struct buf *out);
 int rdb_read_long_string(struct slice *p, struct buf *out); /* up to LIMIT_STRING */
+/* An element, or a block of several. The caller checks each against data_txn_element_limit(). */
+int rdb_read_part(const struct data_txn *txn, struct slice *p, struct buf *out);
 
 /* A listpack repeats the size of each element after it, in groups of seven bits. Redis 7 gives the sizes
  * 2^14 - 1 and 2^21 - 1 a leading group of zeros. Redis 8.8 and Valkey 9.1 do not, and the payload's version

@@ -36,8 +36,12 @@ enum group_outcome {
     GROUP_OUTCOME_GONE,      /* the waiter and its row are deleted */
     GROUP_OUTCOME_NO_ROOM,   /* it cannot resume yet */
     GROUP_OUTCOME_UNKNOWN,
-    GROUP_OUTCOME_LAST = GROUP_OUTCOME_UNKNOWN
+    GROUP_OUTCOME_PIECES, /* only in WOKEN: the reply has come before it, in PIECE messages */
+    GROUP_OUTCOME_LAST = GROUP_OUTCOME_PIECES
 };
+
+/* The number of such a PIECE is this plus the waiter's. That needs PROTOCOL_MESSAGE_PIECES. */
+#define GROUP_WAITER_PIECE ((uint64_t)1 << 63)
 
 /* Client tracking. A heartbeat is a request with GROUP_TRACKED that is only an enum group_track. A report is the outcome
  * of a WOKEN message for GROUP_TRACK_WAITER. It has an item for each access, tagged with its enum data_access: the

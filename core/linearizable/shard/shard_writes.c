@@ -389,6 +389,7 @@ void shard_writes_collect(struct data_txn *txn)
     txn->row_memory /= 2; /* the effects, which are half of it, are not needed any more */
     buf_free(&t->effects);
     buf_free(&txn->scratch);
+    buf_free(&txn->element);
     add_common_changes(txn);
     find_dropped_generations(txn);
     for (const struct shard_row *row = t->rows.first_written; row != NULL && txn->error == 0;

@@ -81,7 +81,7 @@ static struct slice take_string(struct reader *r)
 {
     buf_clear(&r->string);
     if (reading(r))
-        r->error = rdb_read_string(&r->rest, &r->string);
+        r->error = rdb_read_part(r->txn, &r->rest, &r->string);
     /* A small payload can unpack to megabytes. */
     data_txn_charge(r->txn, buf_len(&r->string));
     return reading(r) ? buf_slice(&r->string) : slice_str("");

@@ -3,11 +3,16 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/linearizable/collection/collection_pieces.h"
 #include "core/linearizable/collection/rank_probe.h"
 #include "core/linearizable/data/data_count.h"
+#include "core/linearizable/data/data_script.h"
 #include "core/linearizable/stream/stream_row.h"
 
-#define HEAD_NUMBERS 13
+#define HEAD_NUMBERS COLLECTION_STREAM_NUMBERS
+
+#define LONG_ENTRY "ERR stream entry exceeds maximum allowed size (135266304 bytes in all)"
+static_assert(LIMIT_STREAM_ENTRY == 135266304, "texts");
 
 /* A longer body gets its own row. */
 #define INLINE_BODY_MAX 512u
@@ -52,7 +57,20 @@ static struct stream_id read_entry(struct stream *s, uint64_t item, struct slice
     return (struct stream_id){numbers[0], numbers[1]};
 }
 
-struct stream_id stream_read_entry(struct stream *s, uint64_t rank, struct slice *body)
+/* Those of an entry, from what follows the ID in its row. They have 0 bytes if its body is in a row. */
+static struct collection_pieces pieces_of(const struct stream *s, uint64_t item, struct slice rest)
+{
+    uint64_t bytes[COLLECTION_PARTS] = {0};
+
+    if (s->has_pieces)
+        collection_layout_take_pieces(&rest, bytes);
+    return (struct collection_pieces){s->txn, s->key.head.generation, item, COLLECTION_MEMBER,
+                                      bytes[COLLECTION_MEMBER]};
+}
+
+/* Unless it `reads_pieces`, a body in pieces gets only its length. */
+static struct stream_id read_body(struct stream *s, uint64_t rank, bool reads_pieces,
+                                  struct slice *body)
 {
     struct rank_probe probe;
     struct data_row_key key;
@@ -60,15 +78,30 @@ struct stream_id stream_read_entry(struct stream *s, uint64_t rank, struct slice
     rank_probe_begin(&probe, &s->tree, &s->key.head);
     uint64_t item = rank_probe_at(&s->tree, s->trimmed + rank);
     struct stream_id id = read_entry(s, item, body);
+    bool is_in_row = body->len == 0;
 
     probe.kind = (enum collection_row)STREAM_ROW_BODY;
-    if (body->len == 0 &&
-        !data_txn_read(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item), body)) {
+    if (is_in_row && !data_txn_read(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item), body)) {
         *body = slice_of(NULL, 0);
         fail_corrupt(s);
     }
     rank_probe_end(&probe);
+    if (!s->has_pieces || is_in_row)
+        return id;
+    const struct collection_pieces pieces = pieces_of(s, item, *body);
+    uint8_t *memory =
+        reads_pieces && pieces.bytes > 0 ? collection_pieces_memory(s->txn, pieces.bytes) : NULL;
+
+    if (memory != NULL)
+        collection_pieces_read(&pieces, memory);
+    if (pieces.bytes > 0)
+        *body = slice_of(memory, stream_ok(s) ? pieces.bytes : 0);
     return id;
+}
+
+struct stream_id stream_read_entry(struct stream *s, uint64_t rank, struct slice *body)
+{
+    return read_body(s, rank, true, body);
 }
 
 struct stream_id stream_id_at(struct stream *s, uint64_t rank)
@@ -87,7 +120,7 @@ uint64_t stream_entry_bytes(struct stream *s, uint64_t rank)
 {
     struct slice body;
 
-    stream_read_entry(s, rank, &body);
+    read_body(s, rank, false, &body);
     return sizeof(struct stream_id) + body.len;
 }
 
@@ -233,7 +266,7 @@ static uint64_t next_item(struct stream *s)
 static uint64_t item_bytes(struct stream *s, uint64_t rank)
 {
     struct slice body;
-    struct stream_id id = stream_read_entry(s, rank, &body);
+    struct stream_id id = read_body(s, rank, false, &body);
 
     return varint_size(id.ms) + varint_size(id.sequence) + body.len;
 }
@@ -273,12 +306,9 @@ void stream_count_entries(struct stream *s, uint64_t most)
 
 /* Changes. */
 
-static struct slice encode_body(struct stream *s, const struct slice *strings, uint32_t count)
+static struct slice encode_body(struct stream *s, const struct slice *strings, uint32_t count,
+                                size_t len)
 {
-    size_t len = VARINT_MAX;
-
-    for (uint32_t i = 0; i < count; i++)
-        len += varint_size(strings[i].len) + strings[i].len;
     uint8_t *body = data_txn_scratch(s->txn, len);
     if (body == NULL)
         return slice_of(NULL, 0);
@@ -288,14 +318,43 @@ static struct slice encode_body(struct stream *s, const struct slice *strings, u
     return slice_of(body, (size_t)(p - body));
 }
 
+/* Returns the numbers that stand for the body in the entry's row. */
+__attribute__((cold, noinline)) static struct slice
+put_pieces(struct stream *s, uint64_t item, const struct slice *strings, uint32_t count, size_t len)
+{
+    struct collection_pieces_writer writer;
+    uint8_t number[VARINT_MAX];
+
+    if (len > LIMIT_STREAM_ENTRY)
+        data_script_fail(s->txn, -ERR_LIMIT, LONG_ENTRY);
+    s->has_pieces = true;
+    writer.string = pieces_of(s, item, slice_str(""));
+    collection_pieces_add(&writer, stream_row_store(number, &(uint64_t){count}, 1));
+    for (uint32_t i = 0; i < count; i++) {
+        collection_pieces_add(&writer, stream_row_store(number, &(uint64_t){strings[i].len}, 1));
+        collection_pieces_add(&writer, strings[i]);
+    }
+    collection_pieces_end(&writer);
+    uint8_t *out = data_txn_scratch(s->txn, (size_t)COLLECTION_PARTS * VARINT_MAX);
+
+    return out != NULL ? collection_layout_store_pieces((const uint64_t[]){len, 0}, out)
+                       : slice_of(NULL, 0);
+}
+
 void stream_append(struct stream *s, struct stream_id id, const struct slice *strings,
                    uint32_t count)
 {
+    uint64_t item = next_item(s);
+    size_t len = varint_size(count);
+
+    for (uint32_t i = 0; i < count; i++)
+        len += varint_size(strings[i].len) + strings[i].len;
     uint8_t id_bytes[2 * VARINT_MAX];
     struct slice parts[] = {stream_row_store(id_bytes, (uint64_t[]){id.ms, id.sequence}, 2),
-                            encode_body(s, strings, count)};
+                            collection_pieces_apply(s->txn, len)
+                                ? put_pieces(s, item, strings, count, len)
+                                : encode_body(s, strings, count, len)};
     bool is_long = parts[1].len > INLINE_BODY_MAX;
-    uint64_t item = next_item(s);
     struct data_row_key key;
 
     ASSERT(s->key.head.generation != 0 && stream_id_compare(id, s->last_id) > 0);
@@ -303,33 +362,41 @@ void stream_append(struct stream *s, struct stream_id id, const struct slice *st
     if (is_long)
         data_txn_put(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item), &parts[1], 1);
     rank_tree_insert(&s->tree, s->tree.root.size, item, RANK_NO_SCORE);
-    data_txn_count_stored(s->txn, parts[1].len);
+    data_txn_count_stored(s->txn, len);
     if (data_count_has_item(&s->key.head, item))
-        s->key.head.bytes += parts[0].len + parts[1].len;
+        s->key.head.bytes += parts[0].len + len;
     s->key.head.size++;
     s->entries_added++;
     s->last_id = id;
 }
 
-/* `position` counts the trimmed items too. */
-static void delete_items(struct stream *s, uint64_t position, uint64_t count)
+/* `position` counts the trimmed items too. Returns how many it has deleted: it stops after pieces of the largest entry's size. */
+static uint64_t delete_items(struct stream *s, uint64_t position, uint64_t count)
 {
+    uint64_t i = 0, in_pieces = 0;
     struct data_row_key key;
     struct rank_probe probe;
     struct slice body;
 
     s->tree.expected = (struct rank_range){.first = position, .end = position + count};
     rank_probe_begin(&probe, &s->tree, &s->key.head);
-    for (uint64_t i = 0; i < count && stream_ok(s); i++) {
+    for (; i < count && in_pieces < LIMIT_ELEMENT && stream_ok(s); i++) {
         uint64_t item = rank_probe_at(&s->tree, position + i);
 
         read_entry(s, item, &body);
+        if (s->has_pieces) {
+            const struct collection_pieces pieces = pieces_of(s, item, body);
+
+            collection_pieces_delete(&pieces);
+            in_pieces += pieces.bytes;
+        }
         if (body.len == 0)
             data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_BODY, item));
         data_txn_delete(s->txn, stream_row_key(&key, s, STREAM_ROW_ENTRY, item));
     }
     rank_probe_end(&probe);
-    rank_tree_remove(&s->tree, position, count);
+    rank_tree_remove(&s->tree, position, i);
+    return i;
 }
 
 void stream_remove(struct stream *s, uint64_t rank)
@@ -389,10 +456,10 @@ static void reclaim_group(struct stream *s)
 static void reclaim(struct stream *s)
 {
     uint64_t count = s->trimmed < s->reclaim ? s->trimmed : s->reclaim;
+    uint64_t deleted = delete_items(s, 0, count);
 
-    delete_items(s, 0, count);
-    s->trimmed -= count;
-    s->reclaim -= count;
+    s->trimmed -= deleted;
+    s->reclaim = deleted < count ? 0 : s->reclaim - count;
     while (s->destroyed_groups > 0 && s->reclaim > 0 && stream_ok(s))
         reclaim_group(s);
 }
@@ -439,8 +506,9 @@ bool stream_open_head(struct data_txn *txn, struct stream *s)
     for (size_t n = 0; n < HEAD_NUMBERS; n++)
         *fields[n] = numbers[n];
     root.size = s->trimmed + stream_length(s);
-    if (rest.len > 0 || s->key.stored != (s->key.head.generation != 0) || root.size < s->trimmed ||
-        root.size > s->last_item || s->last_item > INT64_MAX)
+    s->has_pieces = rest.len == 1 && rest.data[0] == 1;
+    if (rest.len > s->has_pieces || s->key.stored != (s->key.head.generation != 0) ||
+        root.size < s->trimmed || root.size > s->last_item || s->last_item > INT64_MAX)
         fail_corrupt(s);
     rank_tree_open(&s->tree, s->txn, s->key.head.generation, true, root);
     return stream_ok(s);
@@ -470,6 +538,8 @@ static bool prepare_head(struct stream *s)
     for (size_t n = 0; n < HEAD_NUMBERS; n++)
         numbers[n] = *fields[n];
     s->key.inline_len = stream_row_store(s->key.inline_value, numbers, HEAD_NUMBERS).len;
+    if (s->has_pieces)
+        s->key.inline_value[s->key.inline_len++] = 1;
     return true;
 }
 

@@ -28,6 +28,7 @@ struct stream {
     uint64_t entries_added;
     uint64_t groups, last_group, destroyed_groups;
     uint64_t last_item, trimmed;
+    bool has_pieces;  /* or has had them */
     uint64_t reclaim; /* how much garbage stream_save() will delete */
     struct rank_tree tree;
 };

@@ -4,9 +4,10 @@
  * A stream always has a generation. The head's size counts the entries and may be 0. The inline value is
  *
  *   last item, last node, root node, height, trimmed, last ID, highest deleted ID, entries added,
- *   groups, last group number, destroyed groups
+ *   groups, last group number, destroyed groups, and 1 if it has ever had pieces
  *
  *   row        suffix                                      value
+ *   piece      n, item(n), 0, index(2)                     as in core/linearizable/collection/collection_row.h
  *   node       0x10 + n, node id(n)                        as in core/linearizable/collection/collection_row.h
  *   entry      0x20 + n, item(n)                           ID, then the body unless it has its own row
  *   body       0x30 + n, item(n)                           number of strings, then fields and values
@@ -21,6 +22,9 @@
  * Each entry has an item number, and the numbers rise with the IDs. The nodes form a counted B+ tree of
  * them. Its first `trimmed` items are garbage. A long body has its own row, so that a search by ID reads
  * only short rows. Names are hashed as the members of a collection are, and every lookup compares them.
+ *
+ * A body above COLLECTION_ROW_STRING bytes is in pieces, like a member. The numbers that say so follow the ID in the entry's row, so
+ * a trim finds them. That needs PROTOCOL_PACKED_ITEMS.
  *
  * A consumer has an inactive row while its last attempt to read or claim has got nothing. Otherwise it was active when
  * it was last seen. */

@@ -81,9 +81,8 @@ void data_change_value(struct data_txn *txn, struct slice name, bool renamed)
     uint64_t elements = renamed && type != DATA_STRING ? c.key.head.size : 0;
 
     /* No Redis command creates an empty stream. */
-    if (elements > txn->changes.renamed_left ||
-        (type == DATA_STRING && c.key.head.size > LIMIT_DATA_CHANGES) || !goes_on(txn) ||
-        (type != DATA_STRING && c.key.head.size == 0)) {
+    if (elements > txn->changes.renamed_left || c.key.head.bytes > LIMIT_DATA_CHANGES ||
+        !goes_on(txn) || (type != DATA_STRING && c.key.head.size == 0)) {
         data_change_begin(txn, &c.key, DATA_OP_RELOAD);
     } else {
         txn->changes.renamed_left -= (uint32_t)elements;

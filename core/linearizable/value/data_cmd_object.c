@@ -98,6 +98,7 @@ static uint64_t collection_bytes(struct collection *c)
     uint64_t size = c->key.head.size, sampled = 0, count = 0;
     enum data_type type = c->key.head.type;
 
+    c->omits_values = true;
     do {
         struct item item = collection_at(c, count);
 
@@ -331,6 +332,8 @@ void data_cmd_restore(struct data_call *call)
     } else if (rc == -ERR_VERSION) {
         data_call_unsupported(call, "ERR Bad data format: RESTORE takes the types of Redis 7.4 and "
                                     "Valkey 9, without modules");
+    } else if (rc == -ERR_LIMIT && value.type != DATA_STRING) {
+        data_call_limit(call, data_txn_size_error(data_txn_element_limit(call->txn)));
     } else if (rc != 0) {
         data_call_error(call, "ERR Bad data format");
     } else if (!value.has_expiries || data_call_accept(call, hash_expiry_refusal(call->txn))) {

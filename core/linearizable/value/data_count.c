@@ -61,10 +61,11 @@ static void count_heads(struct data_txn *txn, struct budget *budget)
 /* Add the items of a row from the head's first uncounted one up to `end`. */
 static void count_row(struct data_head *head, struct collection_items items, uint64_t end)
 {
+    uint64_t in_pieces = items.in_pieces[COLLECTION_MEMBER] + items.in_pieces[COLLECTION_VALUE];
     struct slice item;
 
     for (uint64_t id; collection_layout_next_item(&items, &id, &item) && id < end;)
-        head->bytes += id >= head->uncounted_item ? item.len : 0;
+        head->bytes += id >= head->uncounted_item ? item.len + in_pieces : 0;
 }
 
 static void count_collection(struct data_txn *txn, struct data_head *head, struct budget *budget)

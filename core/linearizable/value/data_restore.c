@@ -434,6 +434,7 @@ static bool step_is_over(const struct data_txn *txn)
 
 static void check_item(struct collection *c, uint64_t rank)
 {
+    c->omits_values = false;
     struct item item = collection_at(c, rank);
     uint8_t *member =
         c->key.head.type != DATA_LIST ? data_txn_scratch(c->txn, item.member.len) : NULL;
@@ -444,6 +445,7 @@ static void check_item(struct collection *c, uint64_t rank)
     struct slice copy = slice_of(member, item.member.len);
     double score = item.score; /* perhaps the leaf's */
 
+    c->omits_values = true;
     if (collection_has_expiries(c) ? !hash_expiry_verify(c, rank, copy)
                                    : !collection_find(c, copy, &item) || item.score != score)
         data_txn_fail(c->txn, -ERR_CORRUPT);

@@ -78,9 +78,9 @@ def requests_and_replies_may_exceed_one_message():
         equal(r.pipeline([("INCR", "before"), ("SET", "large", value), ("STRLEN", "large")]), [1, "OK", len(value)])
         assert r("MGET", "large", "large", "large") == [value] * 3
         equal(r("SETBIT", "large", 200_000_000, 1), 0)
-        for command in (("RPUSH", "list", value), ("ECHO", value)):
+        for command, limit in ((("RPUSH", "list", bytes(2**27 + 1)), 2**27), (("ECHO", value), 2**23)):
             r.send(*command)
-            assert "exceeds maximum allowed size (8388608 bytes)" in outcome(r), command[0]
+            assert f"exceeds maximum allowed size ({limit} bytes)" in outcome(r), command[0]
         replies = r.pipeline([("MULTI",), ("DEL", "before"), *[("GET", "large")] * 10, ("EXEC",)])
         assert "limits.request_memory" in str(replies[-1])
         equal(r("DEL", "before", "large"), 2)

@@ -129,7 +129,7 @@ def only_committed_transactions_and_scripts_publish():
         r("WATCH", "w")
         other("SET", "w", 1)
         equal(r.pipeline([["MULTI"], ["PUBLISH", "done", "aborted"], ["EXEC"]])[-1], None)
-        r.send("EVAL", "for i = 1, 99 do redis.call('publish', 'done', ('x'):rep(2^20)) end", 0)
+        r.send("EVAL", "local m = ('x'):rep(2^20) for i = 1, 145 do redis.call('publish', 'done', m) end", 0)
         assert "publishes too much" in str(r.read_inner())
         equal(r.pipeline([["MULTI"], ["PUBLISH", "done", "exec"], ["INCR", "w"], ["EXEC"]])[-1], [1, 2])
         equal(listener.read()[2], b"exec")

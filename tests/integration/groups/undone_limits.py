@@ -2,13 +2,14 @@
 """A limit that Redis lacks never leaves a script or transaction half done, with or without shards."""
 from lib import Cluster, Error, Redis, case, equal, finish
 
-cluster = Cluster(nodes=1, workers=2, options=["databases=3", "relaxed=yes", "allow_flush=no"])
+cluster = Cluster(nodes=1, workers=2, options=["databases=3", "relaxed=yes", "allow_flush=no", "script_memory=1gb"])
 LARGE, LONG = "('x'):rep(9 * 2^20)", "('x'):rep(70000)"
+HUGE = "('x'):rep(2^10):rep(2^17 + 1)"
 LIMITS = {
-    f"redis.call('hset', KEYS[2], 'result', {LARGE})": "exceeds", f"redis.call('rpush', KEYS[2], {LARGE})": "exceeds",
-    f"redis.call('xadd', KEYS[2], '*', 'f', {LARGE})": "exceeds", f"redis.call('set', {LONG}, 1)": "exceeds",
+    f"redis.call('hset', KEYS[2], 'result', {HUGE})": "exceeds", f"redis.call('rpush', KEYS[2], {HUGE})": "exceeds",
+    f"redis.call('xadd', KEYS[2], '*', 'f', {HUGE})": "exceeds", f"redis.call('set', {LONG}, 1)": "exceeds",
     f"redis.call('sort', KEYS[2], 'store', {LONG})": "exceeds", f"redis.call('publish', {LONG}, 1)": "exceeds",
-    f"redis.call('publish', 'channel', {LARGE})": "exceeds", f"cjson.encode({{{LARGE}, {LARGE}}})": "16 MiB",
+    f"redis.call('publish', 'channel', {HUGE})": "exceeds", f"cjson.encode({{{LARGE}, {LARGE}}})": "16 MiB",
     f"cmsgpack.pack({LARGE}, {LARGE})": "16 MiB", "(('a'):rep(5000)):find(('a?'):rep(5000))": "too complex"}
 UNSUPPORTED = {
     "redis.call('json.get', KEYS[2])": "Unknown Redis command", "redis.call('select', 0)": "another database",
@@ -58,7 +59,7 @@ def a_transaction_fails_as_a_whole() -> None:
         for command, text in ((("COPY", "a", "b", "DB", 0), "another database"),
                               (("PUBLISH", "x" * 70000, 1), "EXECABORT"),
                               (("SORT", "job", "STORE", "x" * 70000), "ERR"),
-                              (("EVAL", f"redis.call('sadd', KEYS[1], {LARGE})", 1, "job"), "exceeds")):
+                              (("EVAL", f"redis.call('sadd', KEYS[1], {HUGE})", 1, "job"), "exceeds")):
             reply = r.pipeline([("MULTI",), ("INCR", "done"), command, ("EXEC",)])[-1]
             expect_undone(r, reply, "EXECABORT" if command[0] == "SORT" else text)
 

@@ -178,11 +178,11 @@ with server() as PORT:
     def keys_beyond_the_limits_are_listed_and_leave_nothing_behind():
         with redis(3) as source, ours(3) as target:
             fill(source, [("SET", "k" * 65537, 1), ("SET", "k" * 65536, 1),
-                          ("SETRANGE", "fits", 8 * MIB, "x"), ("RPUSH", "list", *range(50), b"x" * (8 * MIB + 1)),
-                          ("XADD", "stream", "*", "a", b"x" * 5 * MIB, "b", b"x" * 5 * MIB)])
+                          ("SETRANGE", "fits", 8 * MIB, "x"), ("RPUSH", "list", *range(50), b"x" * (128 * MIB + 1)),
+                          ("XADD", "stream", "*", "a", b"x" * 65 * MIB, "b", b"x" * 65 * MIB)])
             tool(1, ["import", url(PORT, 3)], "imported 2 keys", "; 3 not moved",
                  f'"{"k" * 64}"..."{"k" * 64}" (65537 bytes): the key has 65537 bytes',
-                 '"list": an element has 8388609 bytes', '"stream": an element of')
+                 '"list": an element has 134217729 bytes', '"stream": an element of')
             equal(sorted(target("KEYS", "*")), [b"fits", b"k" * 65536])
             source("FLUSHDB")
 

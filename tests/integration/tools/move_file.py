@@ -134,7 +134,7 @@ def modules_and_oversized_elements_are_listed_and_expired_keys_are_left_out():
     data = file_of(b"\xf7" + MODULE_ID + b"\x02\x02" + MODULE_DATA,
                    b"\x07" + strings(b"json") + MODULE_ID + MODULE_DATA,
                    b"\xfc" + struct.pack("<q", 5) + set_of(b"expired", [b"a"]), set_of(b"empty", []),
-                   set_of(b"oversized", [bytes(MIB), bytes(8 * MIB + 1)]),
+                   set_of(b"oversized", [bytes(MIB), bytes(128 * MIB + 1)]),
                    b"\xfc" + struct.pack("<q", FAR) + b"\xf8\x05\xf3\x01meta" + MODULE_DATA + set_of(b"kept", [b"a"]))
     with empty(1) as target:
         load(1, data, ["--db", 1], "imported 1 key ", '"json": Clockwise has no type ReJSON-RL',

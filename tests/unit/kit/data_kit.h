@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/rand.h"
+#include "core/linearizable/collection/collection_layout.h"
 #include "core/linearizable/data/data.h"
 #include "core/linearizable/data/data_effects.h"
 
@@ -278,7 +279,20 @@ static inline bool memory_equal(const struct memory *a, const struct memory *b)
     return a->count == b->count;
 }
 
-/* The bytes of a value's items. Streams also have rows for long bodies. */
+/* The length of the numbers that announce pieces, if they follow `skipped` other numbers in a row. */
+static inline size_t memory_piece_numbers(struct slice row, int skipped)
+{
+    uint64_t numbers[COLLECTION_PARTS];
+
+    while (skipped-- > 0)
+        varint_take(&row, numbers);
+    size_t len = row.len;
+
+    collection_layout_take_pieces(&row, numbers);
+    return len - row.len;
+}
+
+/* The bytes of a value's items and their pieces. Streams also have rows for long bodies. */
 static inline uint64_t memory_item_bytes(const struct memory *m, uint64_t epoch,
                                          const struct data_head *head)
 {
@@ -291,12 +305,16 @@ static inline uint64_t memory_item_bytes(const struct memory *m, uint64_t epoch,
     size_t end = memory_find(
         m, data_row_add_number(&to, head->type == DATA_STREAM ? 0x40 : 0x30, 1), &exact);
 
-    for (size_t i = memory_find(m, data_row_add_number(&from, 0x20, 1), &exact); i < end; i++) {
+    for (size_t i = memory_find(m, data_row_add_number(&from, 0, 1), &exact); i < end; i++) {
         const struct data_row *row = &m->rows[i];
-        bool is_page = head->type != DATA_STREAM &&
-                       row->key.len > from.len + (row->key.data[from.len - 1] & 15);
+        uint8_t kind = row->key.data[from.len - 1];
+        bool is_page =
+            head->type != DATA_STREAM && kind >= 0x20 && row->key.len > from.len + (kind & 15);
 
-        bytes += row->value.len - (is_page ? 1u + row->value.data[0] : 0);
+        if ((kind & 0xf0) != 0x10)
+            bytes += row->value.len - (is_page ? 1u + row->value.data[0] : 0);
+        if ((kind & 0xf0) == 0x20 && !is_page)
+            bytes -= memory_piece_numbers(row->value, head->type == DATA_STREAM ? 2 : 0);
     }
     return bytes;
 }

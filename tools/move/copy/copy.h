@@ -46,6 +46,14 @@
     {                                                                                              \
         slice_str(command), __VA_ARGS__                                                            \
     }
+
+/* The same for XINFO STREAM. Its short form has the first and the last entry, which together can exceed Clockwise's client_output. */
+#define STREAM_INFO_WORDS(server, key)                                                             \
+    ((server)->clockwise ? 6 : 3), (const struct slice[])                                          \
+    {                                                                                              \
+        slice_str("XINFO"), slice_str("STREAM"), key, slice_str("FULL"), slice_str("COUNT"),       \
+            slice_str("1")                                                                         \
+    }
 #define NUMBER_WORD(number) number_format_int64(number, (char[NUMBER_INT64_SIZE]){0})
 
 struct key_commands {

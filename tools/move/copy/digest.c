@@ -209,7 +209,7 @@ static void read_groups(struct copy *c, struct server *s, struct digest *d)
 {
     const struct reply *reply;
 
-    pipeline_command(&s->pipe, WORDS("XINFO", slice_str("STREAM"), d->name));
+    pipeline_command(&s->pipe, STREAM_INFO_WORDS(s, d->name));
     pipeline_command(&s->pipe, WORDS("XINFO", slice_str("GROUPS"), d->name));
     if (read_reply(c, &s->pipe, d, &reply))
         d->value += mix(0, reply_field(reply, "last-generated-id")->text);
@@ -319,8 +319,8 @@ void digest_decode(struct copy *c, struct rdb_file *file, const struct rdb_recor
                    struct digest *d)
 {
     struct decoder decoder = {d, server_now_ms(&c->target)};
-    const struct rdb_visitor visitor = {&decoder, decode_string, decode_items,
-                                        NULL,     decode_entry,  decode_counters};
+    const struct rdb_visitor visitor = {&decoder,     decode_string,   decode_items, NULL,
+                                        decode_entry, decode_counters, false};
 
     d->type = record->type;
     d->expires_ms = record->expires_ms;

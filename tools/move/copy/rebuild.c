@@ -180,8 +180,13 @@ enum copy_result rebuild_large(const struct rebuild *r, const struct rdb_record 
 {
     struct rebuild value = {r->copy, r->file, r->now_ms,    r->send,
                             r->arg,  name,    record->type, false};
-    const struct rdb_visitor visitor = {&value,      send_string,   rebuild_items,
-                                        send_groups, rebuild_entry, rebuild_counters};
+    const struct rdb_visitor visitor = {&value,
+                                        send_string,
+                                        rebuild_items,
+                                        send_groups,
+                                        rebuild_entry,
+                                        rebuild_counters,
+                                        r->copy->target.available};
     bool fits = rdb_value_visit(r->file, record, &visitor);
 
     if (rebuild_check_file(r) != COPY_OK)
@@ -191,6 +196,6 @@ enum copy_result rebuild_large(const struct rebuild *r, const struct rdb_record 
                          LIMIT_STRING);
     if (!fits)
         return copy_fail(r->copy, COPY_REJECTED, "an element exceeds the limit of %u bytes",
-                         LIMIT_VALUE);
+                         visitor.is_available ? LIMIT_VALUE : LIMIT_ELEMENT);
     return value.has_sent ? COPY_OK : COPY_GONE;
 }

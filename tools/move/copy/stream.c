@@ -104,7 +104,7 @@ static void read_description(struct transfer *s)
         copy_append(s->copy, &s->names, name.data, name.len);
         copy_append(s->copy, &s->groups, &group, sizeof group);
     }
-    reply = fetch(s, WORDS("XINFO", slice_str("STREAM"), s->key->name));
+    reply = fetch(s, STREAM_INFO_WORDS(&s->copy->source, s->key->name));
     s->source_length = reply_field(reply, "length")->number;
     s->last = copy_stream_id(reply_field(reply, "last-generated-id"));
     s->max_deleted = copy_stream_id(reply_field(reply, "max-deleted-entry-id"));
@@ -356,8 +356,7 @@ static void replace_groups(struct transfer *s, const struct group *groups, size_
         each_pending(s, name_of(s, &groups[i]), find_placeholders);
     if (!is_running(s))
         return;
-    s->result =
-        copy_call(c, &c->target.pipe, WORDS("XINFO", slice_str("STREAM"), c->stage), &reply);
+    s->result = copy_call(c, &c->target.pipe, STREAM_INFO_WORDS(&c->target, c->stage), &reply);
     if (s->result == COPY_OK &&
         (buf_len(&s->placeholders) > 0 ||
          reply_field(reply, "length")->number != s->source_length ||

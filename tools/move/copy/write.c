@@ -15,17 +15,18 @@
 
 enum copy_result write_check_size(struct copy *c, const struct reply *words, size_t count)
 {
+    uint32_t most = c->target.available ? LIMIT_VALUE : LIMIT_ELEMENT;
     size_t total = 0;
 
     if (!c->target.clockwise)
         return COPY_OK;
     for (size_t i = 0; i < count; i++) {
-        if (words[i].text.len > LIMIT_VALUE)
+        if (words[i].text.len > most)
             return copy_fail(c, COPY_REJECTED, "an element has %zu bytes; the limit is %u",
-                             words[i].text.len, LIMIT_VALUE);
+                             words[i].text.len, most);
         total += words[i].text.len + WORD_FRAMING;
     }
-    if (total > MAX_REQUEST || count > LIMIT_ARGS - 3)
+    if (total > (c->target.available ? MAX_REQUEST : LIMIT_STRING) || count > LIMIT_ARGS - 3)
         return copy_fail(c, COPY_REJECTED, "an element of %zu bytes does not fit into one command",
                          total);
     return COPY_OK;

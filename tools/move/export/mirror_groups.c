@@ -192,8 +192,7 @@ static enum copy_result update_stream(struct copy *c, struct slice key)
     struct update u = {.copy = c, .key = key};
     const struct reply *groups =
         call(&u, &c->source.lookup, WORDS("XINFO", slice_str("GROUPS"), key));
-    const struct reply *stream =
-        call(&u, &c->target.lookup, WORDS("XINFO", slice_str("STREAM"), key));
+    const struct reply *stream = call(&u, &c->target.lookup, STREAM_INFO_WORDS(&c->target, key));
 
     u.newest = copy_stream_id(reply_field(stream, "last-generated-id"));
     for (const struct reply *at = groups + 1; u.result == COPY_OK && at < reply_next(groups);

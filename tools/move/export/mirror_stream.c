@@ -77,9 +77,7 @@ static const struct reply *read_page(struct mirror *m, uint32_t shard)
 
     do {
         pipeline_command(&c->source.pipe, c->match != NULL ? 8 : 6, words);
-        c->source.pipe.max_reply = LIMIT_CLIENT_OUTPUT;
         result = read_reply(c, &reply);
-        c->source.pipe.max_reply = PIPELINE_MAX_REPLY;
         if (reply_is_error(reply, "COMPACTED")) {
             m->restart =
                 "was restored or recovered, or has had more writes than change_retention holds";

@@ -133,6 +133,8 @@ struct rdb_visitor {
     rdb_stream_entry_fn *entry;
     void (*counters)(void *arg, struct stream_id last, struct stream_id max_deleted,
                      uint64_t added);
+
+    bool is_available; /* the limit of an element is that of the available database */
 };
 
 /* Returns false if the file has failed, or if an element exceeds Clockwise's limit. */

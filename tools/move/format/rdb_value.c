@@ -6,16 +6,16 @@
 #include "core/linearizable/collection/rdb_collection.h"
 #include "core/linearizable/data/rdb_string.h"
 
-#define PAYLOAD_BYTES                                                                              \
-    ((uint64_t)8 * LIMIT_VALUE) /* more than any run of permitted elements weighs */
+#define PAYLOAD_BYTES LIMIT_STRING /* more than any run of permitted elements weighs */
 #define STRING_HEADER 5
 
 /* The decoders use their transaction only to count work and memory. */
-static struct data_txn decoding_txn(void)
+static struct data_txn decoding_txn(const struct rdb_visitor *v)
 {
-    static const struct data_keyspace no_rows = {.pause_work = 1u << 20};
+    static const struct data_keyspace no_rows[] = {{.pause_work = 1u << 20, .packs = true},
+                                                   {.pause_work = 1u << 20}};
 
-    return (struct data_txn){.keyspace = &no_rows, .read_limit = UINT64_MAX};
+    return (struct data_txn){.keyspace = &no_rows[v->is_available], .read_limit = UINT64_MAX};
 }
 
 static bool succeeded(struct rdb_file *f, uint64_t at, int rc)
@@ -92,7 +92,7 @@ static bool visit_string(struct rdb_file *f, const struct rdb_record *record,
 static bool visit_payload(struct rdb_file *f, uint64_t at, struct slice payload,
                           const struct rdb_visitor *v)
 {
-    struct data_txn txn = decoding_txn();
+    struct data_txn txn = decoding_txn(v);
     struct item_batch batch = {0};
     enum data_type type;
     bool valid = !f->failed && succeeded(f, at, rdb_collection_read(&txn, payload, &type, &batch));
@@ -156,7 +156,7 @@ static void visit_entry(void *arg, struct stream_id id, const struct slice *stri
 static bool visit_block(struct rdb_file *f, struct entries *e)
 {
     uint64_t start = f->at, before = rdb_input_weight(f);
-    struct data_txn txn = decoding_txn();
+    struct data_txn txn = decoding_txn(e->visitor);
 
     rdb_input_skip(f, "ss");
     return rdb_input_weight(f) - before <= PAYLOAD_BYTES &&
@@ -172,7 +172,7 @@ static bool visit_groups(struct rdb_file *f, const struct rdb_record *record,
     static const uint8_t no_entries[9]; /* the count of blocks, and the counters */
     bool old = record->encoding == RDB_STREAM_5_0;
     uint64_t start = f->at, groups = rdb_input_number(f);
-    struct data_txn txn = decoding_txn();
+    struct data_txn txn = decoding_txn(v);
 
     if (record->end - start > LIMIT_STRING)
         return false;

@@ -161,12 +161,12 @@ static bool exceeds_size(const struct call *call, char text[CALL_ERROR_SIZE])
                  LIMIT_ARGS);
         return true;
     }
+    uint32_t most = call->command->flags & (CMD_DATA | CMD_PUBLISHES) ? LIMIT_ELEMENT : LIMIT_VALUE;
+
     for (uint32_t i = 0; i < call->argc; i++) {
-        if (call->argv[i].len <= LIMIT_VALUE ||
-            call->command->flags & (CMD_LARGE_VALUES | CMD_SCRIPT))
+        if (call->argv[i].len <= most || call->command->flags & (CMD_LARGE_VALUES | CMD_SCRIPT))
             continue;
-        snprintf(text, CALL_ERROR_SIZE, "ERR string exceeds maximum allowed size (%u bytes)",
-                 LIMIT_VALUE);
+        snprintf(text, CALL_ERROR_SIZE, "ERR string exceeds maximum allowed size (%u bytes)", most);
         return true;
     }
     return false;

@@ -39,6 +39,9 @@ struct group_blocked_client {
     uint64_t pipeline_id; /* for router.move_waiter */
     struct buf request;
     uint64_t since, mark; /* of struct data_wait */
+
+    struct buf pieces; /* the start of its reply, in this attempt */
+    bool has_all_pieces;
 };
 
 static size_t slot_count(const struct group_blocked_clients *all)
@@ -66,6 +69,7 @@ void group_blocked_client_free(struct group_blocked_clients *all)
     ASSERT(all->count <= slot_count(all));
     for (size_t slot = 0; slot < slot_count(all); slot++) {
         buf_free(&slot_at(all, slot)->request);
+        buf_free(&slot_at(all, slot)->pieces);
         free(slot_at(all, slot));
     }
     buf_free(&all->slots);
@@ -99,6 +103,7 @@ static void free_slot(struct group_blocked_clients *all, struct group_blocked_cl
     ASSERT(w->used && all->count > 0);
     w->used = false;
     buf_free(&w->request);
+    buf_free(&w->pieces);
     w->next = all->free;
     all->free = w;
     all->count--;
@@ -249,6 +254,8 @@ void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_c
     for (size_t slot = 0; slot < slot_count(all); slot++) {
         struct group_blocked_client *w = slot_at(all, slot);
 
+        buf_free(&w->pieces);
+        w->has_all_pieces = false;
         if (w->used && !w->busy)
             schedule(s, all, w, 0);
     }
@@ -290,6 +297,21 @@ static void release(struct group_set *s, struct group_blocked_clients *all,
         schedule(s, all, w, s->stopping ? 0 : group_retry_ms(s));
 }
 
+bool group_blocked_client_on_piece(struct group_forwarder *f, const struct group_msg_PIECE *m)
+{
+    struct group_blocked_client *w = find(&f->blocked, m->number - GROUP_WAITER_PIECE);
+
+    if (w == NULL || w->ended || m->offset < buf_len(&w->pieces))
+        return true;
+    if (m->offset > buf_len(&w->pieces) || buf_reserve(&w->pieces, m->total - m->offset) == NULL) {
+        f->restart = true;
+        return false;
+    }
+    (void)buf_append(&w->pieces, m->bytes.data, m->bytes.len);
+    w->has_all_pieces = buf_len(&w->pieces) == m->total;
+    return true;
+}
+
 void group_blocked_client_on_woken(struct group_set *s, struct group_forwarder *f, uint64_t number,
                                    struct slice outcome)
 {
@@ -298,11 +320,19 @@ void group_blocked_client_on_woken(struct group_set *s, struct group_forwarder *
 
     if (w == NULL)
         return;
+    if (outcome.data[0] == GROUP_OUTCOME_PIECES) {
+        f->restart |= !w->has_all_pieces && !w->ended;
+        if (!w->has_all_pieces)
+            return;
+        outcome = group_bytes(&w->pieces);
+    }
     bool idle = !w->busy;
 
     ASSERT(!idle || (!w->ended && !w->cancelled));
     w->busy = true;
     end_with_outcome(s, w, outcome);
+    buf_free(&w->pieces);
+    w->has_all_pieces = false;
     if (idle)
         release(s, all, w);
 }

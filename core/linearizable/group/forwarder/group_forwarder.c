@@ -448,16 +448,6 @@ void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
     start_attempt(s, f);
 }
 
-static bool outcome_valid(struct group_item reply)
-{
-    if (reply.tag == 0)
-        return reply.bytes.len > 0;
-    if (reply.tag == ERR_LOCKED)
-        return reply.bytes.len == GROUP_DEFERRAL_BYTES;
-    return reply.tag == ERR_UNKNOWN || reply.tag == ERR_DISKFULL || reply.tag == ERR_NOMEM ||
-           reply.tag == ERR_COLD || reply.tag == ERR_REROUTE;
-}
-
 int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER *m)
 {
     struct group_forwarder *f = addressed(s, m->group, m->session_id);
@@ -482,7 +472,7 @@ int group_forwarder_on_answer(struct group_set *s, const struct group_msg_ANSWER
                            (struct ring_shards){.bits = m->shard_bits, .ordered = m->ordered});
     note_commit(s, f, m->commit);
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
-        if (number >= f->fresh || !outcome_valid(reply) ||
+        if (number >= f->fresh || !group_outcome_valid(reply) ||
             (reply.tag == ERR_LOCKED && !may_be_deferred(f, number)))
             return -ERR_FORMAT;
         if (number < f->floor)
@@ -517,15 +507,18 @@ int group_forwarder_on_piece(struct group_set *s, const struct group_msg_PIECE *
     ASSERT(have == 0 || f->floor < f->fresh);
     if (m->session_id != f->id || m->attempt != f->attempt)
         return 0;
-    if (m->number >= f->fresh || m->total > LIMIT_GROUP_LARGE || m->offset >= m->total ||
-        m->bytes.len > m->total - m->offset)
+    if ((m->number >= f->fresh && m->number < GROUP_WAITER_PIECE) || m->offset >= m->total ||
+        m->total > LIMIT_GROUP_LARGE || m->bytes.len > m->total - m->offset)
         return -ERR_FORMAT;
     note_commit(s, f, m->commit);
     f->received += m->bytes.len;
     f->heard_ms = s->now_ms;
     f->probing = false;
     group_forwarder_wake(s, f);
-    if (m->number < f->floor || (m->number == f->floor && m->offset < have))
+    if (m->number >= GROUP_WAITER_PIECE && group_blocked_client_on_piece(f, m))
+        note_progress(s, f, 0);
+    if (m->number < f->floor || m->number >= f->fresh ||
+        (m->number == f->floor && m->offset < have))
         return 0;
     /* The whole reply's room is taken at once, so that no piece is copied again. */
     if (m->number > f->floor || (m->offset > have && !GROUP_BUG(PIECE_SKIPPED)) ||
@@ -561,7 +554,7 @@ int group_forwarder_on_early(struct group_set *s, const struct group_msg_EARLY *
         return 0;
     note_commit(s, f, m->commit);
     for (uint64_t number = m->first; group_msg_take_item(&rest, &reply); number++) {
-        if (number >= f->fresh || reply.tag != 0 || !outcome_valid(reply))
+        if (number >= f->fresh || reply.tag != 0 || !group_outcome_valid(reply))
             return -ERR_FORMAT;
         if (is_answered(f, number))
             continue;

@@ -154,6 +154,16 @@ int group_track_on_report(struct group_set *s, struct group_id group, struct sli
 /* Returns when to call it again. */
 uint64_t group_track_turn(struct group_set *s, struct group_id group);
 
+static inline bool group_outcome_valid(struct group_item reply)
+{
+    if (reply.tag == 0)
+        return reply.bytes.len > 0;
+    if (reply.tag == ERR_LOCKED)
+        return reply.bytes.len == GROUP_DEFERRAL_BYTES;
+    return reply.tag == ERR_UNKNOWN || reply.tag == ERR_DISKFULL || reply.tag == ERR_NOMEM ||
+           reply.tag == ERR_COLD || reply.tag == ERR_REROUTE;
+}
+
 /* group_blocked_client.c: a session's waiters. */
 int group_blocked_client_start(struct group_set *s, struct group_forwarder *f,
                                struct group_pipeline *pipeline, uint64_t token, uint32_t flags,
@@ -172,6 +182,8 @@ void group_blocked_client_resume_all(struct group_set *s, struct group_blocked_c
 /* `repeated`: an earlier attempt has sent the request too. */
 void group_blocked_client_on_answer(struct group_set *s, struct group_forwarder *f, uint64_t number,
                                     int status, struct slice outcome, bool repeated);
+/* Returns whether the piece is progress. */
+bool group_blocked_client_on_piece(struct group_forwarder *f, const struct group_msg_PIECE *m);
 void group_blocked_client_on_woken(struct group_set *s, struct group_forwarder *f, uint64_t number,
                                    struct slice outcome);
 /* The lock for which the leader has deferred a step may be free. Any slot is valid. */

@@ -238,6 +238,10 @@ bool group_piece_left(const struct group_batch *b);
 /* Hold the next piece of lead->reply, and log it. */
 int group_piece_next(struct group_batch *b);
 void group_piece_send(struct group_replica *r, struct group_held *held);
+/* If lead->reply is too long for a WOKEN message, move it to *replies and return it. Otherwise the result is empty. */
+struct slice group_piece_take_outcome(struct group_batch *b, struct buf *replies);
+/* Send the next piece of such a reply. Returns whether it was the last. */
+bool group_piece_send_outcome(struct group_replica *r, struct group_held *held);
 
 /* group_sweep.c: a leader's background steps. */
 void group_sweep_era(struct group_batch *b);

@@ -17,6 +17,9 @@
 
 #define RESUME_CHECK_MS 10
 
+/* The work, in slices, that a waiter may do while its session has a window of replies to deliver. */
+#define BACKED_UP_SLICES 4
+
 enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_NUMBERS = 5 };
 
 /* A decoded row. The slices are valid until the next use of the rows. */
@@ -441,11 +444,12 @@ static int store_outcome(struct group_batch *b, const struct group_waiter *waite
     return GROUP_BUG(WAKE_NOT_LOGGED) ? 0 : write_row(b, waiter->session, waiter->number, parts, 2);
 }
 
-/* Returns false if the disk has no room for the waiter's reply. After a miss, nothing has changed. */
+/* Returns false if the disk, or the waiter's session, has no room for its reply. After a miss, nothing has changed. */
 static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
                          struct group_wait_key *queue)
 {
     const struct group_wait_key *key = group_wait_key_of(queue);
+    struct group_session *session = waiter->session;
     struct group_lead *l = b->lead;
     struct group_held *held = NULL;
     struct buf replies = {0};
@@ -456,9 +460,14 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
     b->set->host.event(b->set->host.context, b->replica->group, GROUP_EVENT_RETRIED);
     group_txn_begin(b);
     b->waiter = waiter;
+    /* Otherwise the leader would hold a copy of a large element for each of its readers. */
+    if (session->produced >= session->received + LIMIT_GROUP_WINDOW)
+        group_txn_limit(b, BACKED_UP_SLICES);
     enum group_retry result = watches ? group_watch_retry(b, waiter) : retry(b, waiter, key->id);
+    bool postponed = b->trial_work != 0 && b->too_long && b->cold.misses == 0;
 
-    if (b->cold.misses > 0)
+    group_txn_limit(b, 0);
+    if (b->cold.misses > 0 || postponed)
         result = GROUP_RETRY_WAITS;
     else if (l->data.guarded && result != GROUP_RETRY_LOCKED)
         b->set->hooks.gate.retried(b);
@@ -474,8 +483,9 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
         park(l, waiter);
     if (result == GROUP_RETRY_WAITS || result == GROUP_RETRY_QUEUE_WAITS ||
         result == GROUP_RETRY_LOCKED || b->error != 0)
-        return true;
-    struct slice reply = group_txn_take_reply(b, &replies);
+        return !postponed;
+    struct slice whole = group_piece_take_outcome(b, &replies);
+    struct slice reply = whole.len > 0 ? whole : group_txn_take_reply(b, &replies);
 
     if (!watches && result != GROUP_RETRY_ENDED && b->error == 0)
         group_note_error(b, store_outcome(b, waiter, reply));
@@ -487,6 +497,8 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
     }
     held->waiter = waiter->number;
     held->replies = replies;
+    held->piece_total = whole.len;
+    session->produced += whole.len;
     b->woken_bytes += reply.len;
     if (GROUP_BUG(WOKEN_EARLY))
         group_lead_send_woken(b->replica, held);

@@ -456,10 +456,10 @@ void group_lead_send_outcome(struct group_replica *r, struct group_session *sess
 void group_lead_send_woken(struct group_replica *r, const struct group_held *held)
 {
     struct slice rest = group_bytes(&held->replies);
-    struct group_item outcome;
+    struct group_item outcome = {0, slice_of(&(const uint8_t){GROUP_OUTCOME_PIECES}, 1)};
 
     ASSERT(held->waiter != 0 && held->session != NULL);
-    ASSERT(group_msg_take_item(&rest, &outcome));
+    ASSERT(held->piece_total > 0 || group_msg_take_item(&rest, &outcome));
     group_lead_send_outcome(r, held->session, held->waiter, outcome.bytes);
 }
 
@@ -519,11 +519,16 @@ static void add_unsent(struct group_lead *l, struct group_held *held)
 static void send_unsent(struct group_replica *r, struct group_session *session)
 {
     for (struct group_held *held = session->first_unsent; held != NULL;) {
-        session->first_unsent = held->next;
-        send_replies(r, held);
-        if (held->ends_attempt)
-            refuse(r, session, true);
-        group_lead_drop_held(held);
+        if (held->waiter == 0 || group_piece_send_outcome(r, held)) {
+            session->first_unsent = held->next;
+            if (held->waiter != 0)
+                group_lead_send_woken(r, held);
+            else
+                send_replies(r, held);
+            if (held->ends_attempt)
+                refuse(r, session, true);
+            group_lead_drop_held(held);
+        }
         if ((held = session->first_unsent) != NULL && is_congested(r->set, held))
             return;
     }
@@ -635,10 +640,13 @@ void group_lead_deliver(struct group_replica *r, struct group_held *held)
     /* Like the reports of later changes, it does not wait behind pieces. */
     if (current && buf_len(&held->report) > 0 && !GROUP_BUG(EARLY_READ_UNTRACKED))
         group_lead_send_outcome(r, session, GROUP_TRACK_WAITER, group_bytes(&held->report));
-    if (current && held->waiter != 0) {
+    if (current && held->waiter != 0 && held->piece_total == 0) {
         group_lead_send_woken(r, held);
-    } else if (current && (session->first_unsent != NULL || is_congested(r->set, held))) {
+    } else if (current &&
+               (held->waiter != 0 || session->first_unsent != NULL || is_congested(r->set, held))) {
         add_unsent(r->lead, held);
+        if (session->first_unsent == held && !is_congested(r->set, held))
+            send_unsent(r, session);
         return;
     } else if (current) {
         send_replies(r, held);

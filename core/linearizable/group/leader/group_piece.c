@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/linearizable/group/leader/group_batch.h"
+#include "core/protocol.h"
 
 /* A large reply is copied, logged and sent in pieces, one in each turn. */
 
@@ -53,6 +54,41 @@ int group_piece_next(struct group_batch *b)
     int rc = group_dedup_add(&b->dedup, &l->run, b->number, piece);
 
     return rc != 0 ? rc : group_execute_store_run(b);
+}
+
+struct slice group_piece_take_outcome(struct group_batch *b, struct buf *replies)
+{
+    struct resp_out *reply = &b->lead->reply;
+
+    if (resp_len(reply) <= b->set->options.large_bytes ||
+        ring_protocol(b->set->view) < PROTOCOL_MESSAGE_PIECES)
+        return slice_of(NULL, 0);
+    ASSERT(reply->sealed == 0);
+    *replies = reply->buf;
+    reply->buf = (struct buf){0};
+    return group_bytes(replies);
+}
+
+bool group_piece_send_outcome(struct group_replica *r, struct group_held *held)
+{
+    struct group_session *session = held->session;
+    size_t len = group_min(held->piece_total - held->piece_offset, r->set->options.slice_bytes);
+
+    ASSERT(held->waiter != 0 && len > 0 && held->attempt == session->attempt);
+    group_link_send(
+        r->set, session->peer, r->group,
+        &(struct group_msg){
+            GROUP_MSG_PIECE,
+            .u.PIECE = {.session_id = session->id,
+                        .attempt = held->attempt,
+                        .number = GROUP_WAITER_PIECE + held->waiter,
+                        .offset = held->piece_offset,
+                        .total = held->piece_total,
+                        .bytes = slice_of(buf_head(&held->replies) + held->piece_offset, len),
+                        .commit = raft_committed(r->raft)}});
+    session->sent += len;
+    held->piece_offset += len;
+    return held->piece_offset == held->piece_total;
 }
 
 void group_piece_send(struct group_replica *r, struct group_held *held)

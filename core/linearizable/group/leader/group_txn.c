@@ -6,7 +6,7 @@
 #include "core/protocol.h"
 
 /* A batch drops its messages for subscribers beyond this many bytes. */
-#define MESSAGE_BYTES LIMIT_DATA_EFFECTS
+#define MESSAGE_BYTES (LIMIT_PUBSUB_SCRIPT + (16u << 20))
 
 /* Each read of the leader passes the spans that are not applied yet. */
 #define SPANS_MOST 8

@@ -125,8 +125,9 @@ void group_watch_report(struct group_replica *r, struct group_session *session)
     uint8_t revision[8];
 
     ASSERT(!session->broken);
-    if (!session->watches || session->waiter_count == 0 || session->progress >= r->lead->progress ||
-        r->set->now_ms < session->progress_due_ms)
+    /* A watcher whose reply is still in the queue must not resume after the changes in it. */
+    if (!session->watches || session->first_unsent != NULL || session->waiter_count == 0 ||
+        session->progress >= r->lead->progress || r->set->now_ms < session->progress_due_ms)
         return;
     session->progress = r->lead->progress;
     session->progress_due_ms = r->set->now_ms + group_retry_ms(r->set);

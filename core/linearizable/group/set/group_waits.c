@@ -22,7 +22,7 @@ static uint64_t replies_in(const struct group_held *held)
     uint64_t count = 0;
 
     if (held->piece_total > 0)
-        return held->piece_offset + rest.len == held->piece_total;
+        return held->waiter != 0 || held->piece_offset + rest.len == held->piece_total;
     while (held->session != NULL && group_msg_take_item(&rest, &item))
         count += item.tag == 0;
     return count;
