@@ -9,4 +9,5 @@ test-apps:
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/run.py --relaxed
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/partition.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/failover.py
+	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/large_jobs.py
 	@CLOCKWISE_BUILD=$(abspath $(BUILD)) tests/apps/sentinel.py

@@ -28,6 +28,7 @@ ETCD_ATTEMPT_MS = 100
 UNUSED_LIMIT_MIB = 16
 MANY_KEYS = 5_000_000
 MANY_KEYS_ALLOWANCE_MIB = 200
+ELEMENT_MIB = 100
 NOT_PAGE_CACHE = ("Pss_Anon:", "Pss_Shmem:")
 # The command that fills the collection, then those that are measured.
 SIZE_COMMANDS = {"hash": ["HSET c KEY 1", "HINCRBY c KEY 1"],
@@ -358,8 +359,30 @@ def memory(args: Namespace, report: Report) -> None:
              None, f"peak beyond the page cache; write_buffer_total is {buffers:.0f} MiB; {errors} errors", errors)
 
 
+def element(args: Namespace, report: Report) -> None:
+    value = os.urandom(ELEMENT_MIB * MIB)
+
+    def use(r: Redis) -> bool:
+        return bool(r.pipeline([("SELECT", 1), ("RPUSH", "list", value), ("LPOP", "list")])[-1] == value)
+
+    for place, offset in (("the leader", 0), ("a follower", 1)):
+        with running(Database1(3)) as ours, concurrent.futures.ThreadPoolExecutor(1) as pool:
+            leader = await_leader(ours)
+            pids = ours.pids([leader + 1])
+            peak = idle = ours.memory(NOT_PAGE_CACHE, pids)
+            with ours.connect((leader + offset) % 3) as r:
+                load, ends = pool.submit(use, r), math.inf
+                while time.monotonic() < ends:
+                    peak = max(peak, ours.memory(NOT_PAGE_CACHE, pids))
+                    ends = min(ends, time.monotonic() + SETTLE_S) if load.done() else ends
+                    time.sleep(0.005)
+            errors = int(not load.result() or ours.settled_leader() not in (leader, None))
+            show(report, f"{ELEMENT_MIB} MiB element through {place}", (peak - idle) / len(value), "x", 8, 3,
+                 f"the leader's peak beyond the page cache and its idle {idle / MIB:.0f} MiB; {errors} errors", errors)
+
+
 ROWS = {"etcd": against_etcd, "incr": incr, "failover": failover, "unused": unused, "scripts": scripts,
-        "script-writes": script_writes, "sizes": sizes, "memory": memory}
+        "script-writes": script_writes, "sizes": sizes, "memory": memory, "element": element}
 
 
 def linearizable(args: Namespace, report: Report) -> None:

@@ -20,7 +20,7 @@ B = A[:-1] + bytes([A[-1] ^ 1])
 PLAIN, SHARDED, OTHER = 1, 2, 3
 
 cluster = Cluster(nodes=3, workers=2, options=["partitions=8", "databases=4", "allow_flush=yes",
-                                               "change_retention=256mb", *["request_timeout=2s"] * FULL])
+                                               *["request_timeout=2s"] * FULL])
 healthy_leader(cluster)
 
 
@@ -44,10 +44,13 @@ def expect(r: Redis, want: Any, *command: Any) -> None:
     check(r.pipeline([command])[0], want, command)
 
 
-def terms() -> dict[str, str]:
-    with cluster.redis(1) as r:
-        return {name: field for name, value in r.info("groups").items()
-                for field in value.split(",") if field.startswith("term=")}
+def terms() -> dict[str, int]:
+    """Those of all groups, once their preferred leaders lead. Any other would soon hand over."""
+    def find() -> dict[str, int]:
+        groups = [(k, group) for k in NODES for group in cluster.dump(k)["groups"]]
+        settled = all((g["role"] == "leader") == (g["members"][0]["name"] == f"node{k}") for k, g in groups)
+        return {g["group"]: g["term"] for _, g in groups} if settled else {}
+    return dict(eventually("the preferred leaders lead", find))
 
 
 @contextlib.contextmanager
@@ -77,7 +80,7 @@ def case(database: int) -> Callable[[Callable[[Redis], None]], None]:
             for number in (database, OTHER):
                 cluster.retry(1, number, "FLUSHDB")
             with connect(others(settled_leader(cluster))[0], database) as r:
-                before = terms()
+                before = terms() if FULL else {}
                 with bystanders():
                     function(r)
             if FULL:
@@ -120,7 +123,8 @@ def each_collection_holds_them(r: Redis) -> None:
 def scripts_transactions_and_the_change_stream_carry_them(r: Redis) -> None:
     revision = r("CW.REVISION")
     check(r.pipeline([("MULTI",), ("RPUSH", "list", A), ("LLEN", "list"), ("EXEC",)])[-1], [1, 1])
-    check([change[1:] for change in r("CW.CHANGES", revision)[1]], [[b"list", b"rpush", A]])
+    check([change[1:] for change in r("CW.CHANGES", revision)[1]],
+          [[b"list", b"reload"] if FULL else [b"list", b"rpush", A]])
     expect(r, A, "EVAL", "redis.call('hset', KEYS[1], 'f', ARGV[1]) return redis.call('hget', KEYS[1], 'f')",
            1, "hash", A)
     expect(r, "OK", "RESTORE", "restored", 0, r("DUMP", "hash"))
@@ -193,6 +197,10 @@ def a_larger_one_is_refused_and_changes_nothing(r: Redis) -> None:
             reply = client.pipeline([(*words, bytes(LIMIT + 1))])[0]
             assert isinstance(reply, Error) and str(LIMIT) in str(reply), (words, reply)
             equal(client("EXISTS", "k"), 0)
+    for words in ("'rpush', KEYS[1]", "'xadd', KEYS[1], '*', 'f'", "'publish', 'c'")[:3 * FULL]:
+        script = f"redis.call('set', 'done', 1) redis.pcall({words}, ARGV[1] .. 'x')"
+        assert str(LIMIT) in str(r.pipeline([("EVAL", script, 2, "k", "done", A)])[0]), words
+        equal(r("EXISTS", "k", "done"), 0)
 
 
 finish()

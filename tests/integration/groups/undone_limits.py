@@ -4,12 +4,11 @@ from lib import Cluster, Error, Redis, case, equal, finish
 
 cluster = Cluster(nodes=1, workers=2, options=["databases=3", "relaxed=yes", "allow_flush=no", "script_memory=1gb"])
 LARGE, LONG = "('x'):rep(9 * 2^20)", "('x'):rep(70000)"
-HUGE = "('x'):rep(2^10):rep(2^17 + 1)"
+HUGE = "('x'):rep(2^10):rep(2^17 + 1)"  # large_elements.py gives it to other commands
 LIMITS = {
-    f"redis.call('hset', KEYS[2], 'result', {HUGE})": "exceeds", f"redis.call('rpush', KEYS[2], {HUGE})": "exceeds",
-    f"redis.call('xadd', KEYS[2], '*', 'f', {HUGE})": "exceeds", f"redis.call('set', {LONG}, 1)": "exceeds",
+    f"redis.call('hset', KEYS[2], 'result', {HUGE})": "exceeds", f"redis.call('set', {LONG}, 1)": "exceeds",
     f"redis.call('sort', KEYS[2], 'store', {LONG})": "exceeds", f"redis.call('publish', {LONG}, 1)": "exceeds",
-    f"redis.call('publish', 'channel', {HUGE})": "exceeds", f"cjson.encode({{{LARGE}, {LARGE}}})": "16 MiB",
+    f"cjson.encode({{{LARGE}, {LARGE}}})": "16 MiB",
     f"cmsgpack.pack({LARGE}, {LARGE})": "16 MiB", "(('a'):rep(5000)):find(('a?'):rep(5000))": "too complex"}
 UNSUPPORTED = {
     "redis.call('json.get', KEYS[2])": "Unknown Redis command", "redis.call('select', 0)": "another database",

@@ -182,7 +182,7 @@ with server() as PORT:
                           ("XADD", "stream", "*", "a", b"x" * 65 * MIB, "b", b"x" * 65 * MIB)])
             tool(1, ["import", url(PORT, 3)], "imported 2 keys", "; 3 not moved",
                  f'"{"k" * 64}"..."{"k" * 64}" (65537 bytes): the key has 65537 bytes',
-                 '"list": an element has 134217729 bytes', '"stream": an element of')
+                 '"list": an element has 134217729 bytes', '"stream": ', "stream entry exceeds")
             equal(sorted(target("KEYS", "*")), [b"fits", b"k" * 65536])
             source("FLUSHDB")
 
