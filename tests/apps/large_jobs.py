@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Celery and BullMQ run jobs with an argument and a result of 30 MB. The leader is killed while such a job is queued."""
+"""Celery and BullMQ run jobs with an argument and a result of 30 MB. The leader is killed while one is queued."""
 import subprocess
 
 import apps

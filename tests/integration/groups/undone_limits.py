@@ -2,13 +2,16 @@
 """A limit that Redis lacks never leaves a script or transaction half done, with or without shards."""
 from lib import Cluster, Error, Redis, case, equal, finish
 
-cluster = Cluster(nodes=1, workers=2, options=["databases=3", "relaxed=yes", "allow_flush=no", "script_memory=1gb"])
+OPTIONS = ["databases=3", "relaxed=yes", "allow_flush=no"]
+cluster = Cluster(nodes=1, workers=2, options=OPTIONS)
+# Its elements have at most 8 MiB, which is far cheaper to exceed. large_elements.py exceeds the usual limit.
+held = Cluster(nodes=1, workers=2, options=[*OPTIONS, "protocol_max=9"])
 LARGE, LONG = "('x'):rep(9 * 2^20)", "('x'):rep(70000)"
-HUGE = "('x'):rep(2^10):rep(2^17 + 1)"  # large_elements.py gives it to other commands
 LIMITS = {
-    f"redis.call('hset', KEYS[2], 'result', {HUGE})": "exceeds", f"redis.call('set', {LONG}, 1)": "exceeds",
+    f"redis.call('hset', KEYS[2], 'result', {LARGE})": "exceeds", f"redis.call('rpush', KEYS[2], {LARGE})": "exceeds",
+    f"redis.call('xadd', KEYS[2], '*', 'f', {LARGE})": "exceeds", f"redis.call('set', {LONG}, 1)": "exceeds",
     f"redis.call('sort', KEYS[2], 'store', {LONG})": "exceeds", f"redis.call('publish', {LONG}, 1)": "exceeds",
-    f"cjson.encode({{{LARGE}, {LARGE}}})": "16 MiB",
+    f"redis.call('publish', 'channel', {LARGE})": "exceeds", f"cjson.encode({{{LARGE}, {LARGE}}})": "16 MiB",
     f"cmsgpack.pack({LARGE}, {LARGE})": "16 MiB", "(('a'):rep(5000)):find(('a?'):rep(5000))": "too complex"}
 UNSUPPORTED = {
     "redis.call('json.get', KEYS[2])": "Unknown Redis command", "redis.call('select', 0)": "another database",
@@ -17,8 +20,8 @@ UNSUPPORTED = {
     "redis.call('object', 'idletime', KEYS[1])": "idle times"}
 
 
-def databases() -> list[Redis]:
-    connections = [cluster.redis(1) for _ in (1, 2)]
+def databases(code: str = "") -> list[Redis]:
+    connections = [(held if LARGE in code and "redis.call" in code else cluster).redis(1) for _ in (1, 2)]
     for number, r in enumerate(connections, 1):
         r("SELECT", number)
     return connections
@@ -36,8 +39,9 @@ def expect_undone(r: Redis, reply: object, text: str) -> None:
 @case
 def a_limit_undoes_a_script_even_under_pcall() -> None:
     cluster.shard(2, 4)
-    for r in databases():
-        for code, text in LIMITS.items():
+    held.shard(2, 4)
+    for code, text in LIMITS.items():
+        for r in databases(code):
             for script in (f"return {code}", f"pcall(function() return {code} end)"):
                 expect_undone(r, after_write(r, script), text)
 
@@ -54,11 +58,11 @@ def an_unsupported_feature_undoes_a_script_that_does_not_catch_it() -> None:
 
 @case
 def a_transaction_fails_as_a_whole() -> None:
-    for r in databases():
-        for command, text in ((("COPY", "a", "b", "DB", 0), "another database"),
-                              (("PUBLISH", "x" * 70000, 1), "EXECABORT"),
-                              (("SORT", "job", "STORE", "x" * 70000), "ERR"),
-                              (("EVAL", f"redis.call('sadd', KEYS[1], {HUGE})", 1, "job"), "exceeds")):
+    for command, text in ((("COPY", "a", "b", "DB", 0), "another database"),
+                          (("PUBLISH", "x" * 70000, 1), "EXECABORT"),
+                          (("SORT", "job", "STORE", "x" * 70000), "ERR"),
+                          (("EVAL", f"redis.call('sadd', KEYS[1], {LARGE})", 1, "job"), "exceeds")):
+        for r in databases(command[1]):
             reply = r.pipeline([("MULTI",), ("INCR", "done"), command, ("EXEC",)])[-1]
             expect_undone(r, reply, "EXECABORT" if command[0] == "SORT" else text)
 
