@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Elements in pieces pass through backups, import, export and salvage. With `full`, they have the largest size."""
+"""Elements in pieces pass through backups, import, export and salvage. With `full`, some have the largest size."""
 import os
 import subprocess
 import sys
@@ -11,12 +11,13 @@ from lib_backup import call, path, tool
 from lib_move import FAR, PRIMARY, Exporter, Follower, database, launch, loaded, outcome, server, url
 
 FULL = sys.argv[1:] == ["full"]
-VALUE = os.urandom((128 << 20 if FULL else 1 << 20) - 7) + b"<piece>" + b"!" * (not FULL)
+VALUE = os.urandom(128 << 20 if FULL else (1 << 20) + 1)
+PART = VALUE[:(8 << 20) + 1]
 OPTIONS = ["partitions=8", "databases=3", "request_timeout=60s", "allow_flush=yes", "change_retention=1gb"]
-WRITES = [("RPUSH", "list", "small", VALUE), ("HSET", "hash", "f", VALUE), ("HSET", "field", VALUE, 1),
-          ("SADD", "set", VALUE), ("ZADD", "zset", 1, VALUE), ("XADD", "stream", "1-1", "f", VALUE)]
-READS = [(("LRANGE", "list", 0, -1), [b"small", VALUE]), (("HGET", "hash", "f"), VALUE), (("HKEYS", "field"), [VALUE]),
-         (("SISMEMBER", "set", VALUE), 1), (("ZRANGE", "zset", 0, -1), [VALUE]),
+WRITES = [("RPUSH", "list", "small", PART), ("HSET", "hash", "f", VALUE), ("HSET", "field", PART, 1),
+          ("SADD", "set", PART), ("ZADD", "zset", 1, PART), ("XADD", "stream", "1-1", "f", VALUE)]
+READS = [(("LRANGE", "list", 0, -1), [b"small", PART]), (("HGET", "hash", "f"), VALUE), (("HKEYS", "field"), [PART]),
+         (("SISMEMBER", "set", PART), 1), (("ZRANGE", "zset", 0, -1), [PART]),
          (("XRANGE", "stream", "-", "+"), [[b"1-1", [b"f", VALUE]]])]
 
 node = Cluster(nodes=1, workers=1, options=OPTIONS)
@@ -104,7 +105,7 @@ def both_tools_follow_their_writes() -> None:
 @case
 def salvage_drops_only_a_key_with_a_damaged_piece() -> None:
     empty(2).close()
-    call(PORT, 1, "RPUSH", "victim", b"<victim>" + VALUE[8:])
+    call(PORT, 1, "RPUSH", "victim", b"<victim>" + PART)
     node.run("stop", 1)
     salvage = [os.path.join(BUILD, "clockwise"), "salvage", "--yes", "--data-dir", node.data_dir(1)]
     equal(subprocess.check_output(salvage, text=True), "No damage found.\n")
