@@ -79,6 +79,8 @@ static int put_state(struct local_shard *s, uint64_t seed)
 
 int local_shard_open(struct local_shard *s, const char *folder, uint64_t seed, uint64_t now_ms)
 {
+    static const struct data_settings settings = {.reply_bytes = PIPELINE_MAX_REPLY};
+
     *s = (struct local_shard){.folder = folder,
                               .now_ms = now_ms,
                               .keyspace = {.context = s,
@@ -89,6 +91,8 @@ int local_shard_open(struct local_shard *s, const char *folder, uint64_t seed, u
                                            .next = next_row,
                                            .now_ms = read_clock,
                                            .random_bits = read_clock,
+                                           .settings = &settings,
+                                           .packs = true,
                                            .pause_work = 1u << 20}};
     resp_init(&s->reply);
     data_row_table(&s->next_head, EPOCH, DATA_TABLE_HEAD);
