@@ -624,7 +624,8 @@ static void release(struct data_txn *txn)
         txn->keyspace->leader->added = txn->error == 0 && data_adds(txn);
     }
     buf_free(&txn->scratch);
-    buf_free(&txn->element);
+    if (txn->element.capacity > 0)
+        buf_free(&txn->element);
     data_txn_drop_packed_rows(txn);
     txn->keyspace = NULL;
 }
