@@ -246,7 +246,7 @@ static void pages_count_only_as_bytes(void **state)
     assert_int_equal(try_set(11, false), 0);
 }
 
-static void only_long_pages_are_compressed(void **state)
+static void no_page_is_compressed(void **state)
 {
     (void)state;
     for (int is_long = 0; is_long < 2; is_long++) {
@@ -254,7 +254,7 @@ static void only_long_pages_are_compressed(void **state)
             if ((content_of(n).len > 2048) == is_long)
                 set_range(n, n + 1, true);
         kit_flush(s);
-        assert_int_equal(vnode_state().saved_bytes > 0, is_long);
+        assert_int_equal(vnode_state().saved_bytes, 0);
         check_all();
     }
 }
@@ -581,7 +581,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(pages_agree_with_a_model),
         TEST(pages_count_only_as_bytes),
-        TEST(only_long_pages_are_compressed),
+        TEST(no_page_is_compressed),
         TEST(a_removed_page_leaves_memory_and_never_reaches_the_file),
         TEST(removals_return_the_space),
         TEST(a_scan_pauses_among_removed_pages),
