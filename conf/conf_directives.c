@@ -49,7 +49,7 @@ static int push(struct reading *r, const char *path, struct buf text, bool is_ma
         return conf_refuse(r->error, "%s: the file is not text", file->path);
     return r->count < FILES
                ? 0
-               : conf_refuse(r->error, "%stoo many includes; does a file include itself?",
+               : conf_refuse(r->error, "%stoo many includes; a file may include itself",
                              r->source.place);
 }
 

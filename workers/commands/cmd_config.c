@@ -123,7 +123,8 @@ static void offer_own_keys(struct config_reply *r)
     char value[4096];
 
     for (size_t i = 0; i < sizeof aliases / sizeof *aliases; i++)
-        if (is_wanted(r->call, aliases[i].value))
+        if (is_wanted(r->call, aliases[i].value) && !(database_is_linearizable(r->call->conn) &&
+                                                      strcmp(aliases[i].name, "durability") == 0))
             wanted[count++] = &aliases[i];
     for (unsigned i = 0; e->config(e->arg, i, &name, value, 0); i++) {
         if (is_wanted(r->call, name) && strcmp(name, "secret") != 0 &&
@@ -145,7 +146,7 @@ static uint32_t shown_database(const struct call *call)
 /* A pattern does not make a client of an available database 0 wait for a group. */
 static bool asks_leader(const struct call *call)
 {
-    bool asks = false;
+    bool asks = database_is_linearizable(call->conn) && is_wanted(call, "appendfsync");
 
     for (uint32_t i = 2; i < call->argc; i++)
         asks |= data_config_find(call->argv[i]) == DATA_CONFIG_EVENTS;
@@ -162,6 +163,8 @@ static void offer_database(struct config_reply *r)
 
     if (!database_is_linearizable(r->call->conn))
         config = (struct data_config){.events = config.events};
+    else
+        offer(r, "appendfsync", data_config_format(&config, DATA_CONFIG_DURABILITY, text));
     config.events |= r->call->engine->conf.keyspace_events;
     for (enum data_config_key key = 0; key < DATA_CONFIG_COMMON_KEYS; key++)
         offer(r, data_config_name(key), data_config_format(&config, key, text));

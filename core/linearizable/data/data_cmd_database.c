@@ -62,7 +62,7 @@ static bool parse_pairs(struct data_call *call, struct data_config *config)
 
         if (why == NULL && config->everysec > call->txn->state.config.everysec &&
             !call->txn->keyspace->allows_everysec)
-            why = "a node runs an older release: finish the upgrade first";
+            why = "the upgrade of the cluster is not finished";
         if (why != NULL) {
             resp_errorf(call->reply, "ERR cannot set '%.*s': %s",
                         (int)(name.len < QUOTED_MAX ? name.len : QUOTED_MAX),

@@ -152,6 +152,8 @@ def only_the_chosen_databases_skip_syncs_and_a_kill_loses_nothing() -> None:
     for database in (CACHE, SHARDED):
         equal(three.cluster.retry(2, database, "CW.DATABASE", "INFO")[-2:], [b"durability", b"everysec"])
     equal(three.cluster.retry(1, CACHE, "CONFIG", "GET", "durability"), [b"durability", b"always"])
+    for database, expected in (CACHE, b"everysec"), (DURABLE, b"always"):
+        equal(three.cluster.retry(1, database, "CONFIG", "GET", "appendfsync"), [b"appendfsync", expected])
     three.write(0, DURABLE, CACHE, SHARDED)
     write_without_syncs(three, CACHE, SHARDED)
     with three.cluster.redis(1) as r:
