@@ -39,24 +39,35 @@ static thread_local struct {
     bool checks;
 } cache;
 
-/* calloc() touches no page. The index and the start of the ring have small pages, so a cache that is hardly used takes little. */
+static size_t index_bytes(size_t ring_bytes)
+{
+    return ring_bytes / SLOT_BYTES * sizeof(uint64_t);
+}
+
+static void use_index(uint8_t *index, size_t ring_bytes)
+{
+    cache.buckets = (void *)index;
+    cache.bucket_mask = index_bytes(ring_bytes) / sizeof *cache.buckets - 1;
+}
+
+/* calloc() touches no page. The start of the ring has small pages and a small index before it, so a cache that is hardly used takes
+ * little. The whole index follows the ring in huge pages, because each of its small pages would cost two faults. */
 void row_cache_resize(size_t bytes)
 {
-    const size_t index_bytes = bytes / SLOT_BYTES * sizeof(uint64_t);
+    const size_t small = index_bytes(SMALL_PAGES_BYTES) + SMALL_PAGES_BYTES;
 
     ASSERT(bytes == 0 || (bytes >= ROW_CACHE_LEAST && (bytes & (bytes - 1)) == 0));
     free(cache.memory);
-    cache.memory = bytes > 0 ? calloc(1, index_bytes + bytes + HUGE_PAGE) : NULL;
+    cache.memory = bytes > 0 ? calloc(1, small + bytes + index_bytes(bytes) + HUGE_PAGE) : NULL;
     cache.units = cache.memory != NULL ? bytes / UNIT : 0;
     if (cache.memory == NULL)
         return;
-    uint8_t *huge = (uint8_t *)cache.memory + index_bytes + SMALL_PAGES_BYTES;
+    uint8_t *huge = (uint8_t *)cache.memory + small;
 
     huge += -(uintptr_t)huge % HUGE_PAGE;
-    madvise(huge, bytes - SMALL_PAGES_BYTES, MADV_HUGEPAGE);
+    madvise(huge, bytes + index_bytes(bytes) - SMALL_PAGES_BYTES, MADV_HUGEPAGE);
     cache.ring = huge - SMALL_PAGES_BYTES;
-    cache.buckets = (void *)(cache.ring - index_bytes);
-    cache.bucket_mask = index_bytes / sizeof *cache.buckets - 1;
+    use_index(huge - small, SMALL_PAGES_BYTES);
     cache.front = cache.units + 1; /* so that the place 0 counts as overwritten */
     cache.checks = getenv("CLOCKWISE_CHECK_CACHE") != NULL;
 }
@@ -123,6 +134,8 @@ static struct slice add_entry(uint64_t *slot, uint64_t hash, uint64_t version, s
     *entry = (struct entry){version, (uint32_t)key.len, (uint32_t)value.len};
     *slot = (hash & ~PLACE_MASK) | place;
     cache.front = place + units;
+    if (cache.front > cache.units + SMALL_PAGES_BYTES / UNIT)
+        use_index(cache.ring + row_cache_bytes(), row_cache_bytes());
     prefetch_bytes((uint8_t *)entry_at(cache.front) + PREFETCH_BYTES, PREFETCH_BYTES);
     return slice_of(bytes + key.len, value.len);
 }
