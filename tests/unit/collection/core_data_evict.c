@@ -267,7 +267,7 @@ static void durability_waits_for_the_upgrade_and_is_part_of_a_backup(void **stat
     struct data_config restored;
 
     (void)state;
-    assert_non_null(strstr(run("CW.DATABASE SET durability everysec"), "finish the upgrade"));
+    assert_non_null(strstr(run("CW.DATABASE SET durability everysec"), "is not finished"));
     expect("CW.DATABASE SET durability always", "+OK");
     assert_int_equal(db.leader.count, 0);
     db.leader.keyspace.allows_everysec = true;
