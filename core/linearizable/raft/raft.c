@@ -236,6 +236,7 @@ void raft_status(const struct raft *r, struct raft_status *out)
         .base_index = r->base.index,
         .last_index = r->last.index,
         .last_term = r->last.term,
+        .last_time_ms = r->last.time_ms,
         .synced = r->synced,
         .commit = r->commit,
         .applied = r->applied,

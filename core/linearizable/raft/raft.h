@@ -296,7 +296,7 @@ struct raft_status {
     enum raft_role role;
     struct raft_vote vote;
     struct node_id leader; /* zero if none is known */
-    uint64_t base_index, last_index, last_term, synced, commit, applied;
+    uint64_t base_index, last_index, last_term, last_time_ms, synced, commit, applied;
     uint8_t condition; /* enum raft_condition, up to RAFT_UNFIT */
     bool recoverable;  /* raft_force_recover() would accept this replica */
     bool receiving;    /* false: staged snapshot pieces may be deleted */

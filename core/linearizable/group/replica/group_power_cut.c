@@ -15,6 +15,7 @@
 #include <stdlib.h>
 
 #define ABSENT_WAIT_MS   30000
+#define UNSYNCED_MS      1000
 #define REPORT_ELECTIONS 25 /* a report counts for this many times election_ms */
 
 /* Later eras of shard 0 would not protect a split (shard_split_txn.c). Another shard is bootstrapped in an era of up to 64. The
@@ -36,7 +37,7 @@ struct group_inquiry {
 
 /* Counts of voters. */
 struct tally {
-    uint32_t answered, lost, recoverable, pledged;
+    uint32_t answered, lost, witnesses, pledged;
     bool is_settled; /* the previous configuration can elect no leader */
     bool yields;     /* this replica must not pledge itself */
 };
@@ -62,6 +63,7 @@ static struct group_msg_POWER_CUT own_state(const struct group_replica *r)
                                         .pledge = raft_synced_pledge(r->raft),
                                         .last_term = status.last_term,
                                         .last_index = status.last_index,
+                                        .last_time_ms = status.last_time_ms,
                                         .commit = status.commit,
                                         .config_index = raft_members(r->raft)->index,
                                         .lost_power = r->disk->lost_power,
@@ -145,6 +147,15 @@ static bool is_ahead(const struct group_msg_POWER_CUT *a, const struct group_msg
     return wins_tie;
 }
 
+/* Does this replica lack no more of the other's log than a power cut may lose? */
+static bool covers(const struct group_msg_POWER_CUT *own, const struct group_msg_POWER_CUT *other)
+{
+    if (other->last_term != own->last_term)
+        return other->last_term < own->last_term;
+    return other->last_index <= own->last_index ||
+           other->last_time_ms <= own->last_time_ms + UNSYNCED_MS;
+}
+
 static struct tally count_reports(const struct group_replica *r,
                                   const struct group_msg_POWER_CUT *own)
 {
@@ -167,7 +178,8 @@ static struct tally count_reports(const struct group_replica *r,
         bool is_intact = s->voter == config->members[i].voter;
 
         t.lost += s->lost_power && !is_intact;
-        t.recoverable += s->recoverable != 0;
+        /* Rows are unusable between a snapshot and their next flush, but the log still shows what the voter has had. */
+        t.witnesses += s->recoverable || ((is_intact || s->lost_power) && covers(own, s));
         t.pledged += s->pledge == mine;
         /* That would need the votes of all intact voters for a log that lacks this configuration. */
         t.is_settled |=
@@ -195,7 +207,7 @@ static bool should_pledge(struct group_replica *r, const struct tally *t, uint32
     bool has_waited = now_ms >= *since_ms + ABSENT_WAIT_MS, has_all = t->answered == voters;
 
     /* Each entry was committed by a majority, so one of half of the voters has had it. */
-    if (t->yields || 2 * t->recoverable < voters)
+    if (t->yields || 2 * t->witnesses < voters)
         return false;
     return 2 * t->lost == voters ? has_all && (t->is_settled || has_waited) : has_all || has_waited;
 }
