@@ -23,6 +23,10 @@ typedef int row_cache_btree_fn(const void *arg, struct slice key, struct slice *
 int row_cache_get(struct lmdb_env *e, struct slice key, row_cache_btree_fn *btree, const void *arg,
                   struct slice *value);
 
+/* A mark for the caller on the row that the last row_cache_get() has returned. It stays at most as long as the row is cached. */
+bool row_cache_is_verified(void);
+void row_cache_set_verified(void);
+
 /* As runs_prefetch(), which it calls for the rows that are not cached. It overwrites both arrays. */
 void row_cache_prefetch(struct runs_view **views, struct slice *keys, uint32_t count);
 

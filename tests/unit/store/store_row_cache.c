@@ -45,6 +45,43 @@ static void a_hot_row_is_read_once_and_outlasts_scans(void **state)
     assert_int_equal(btree_reads, 3);
 }
 
+static unsigned count_misses(uint32_t first, uint32_t end)
+{
+    btree_reads = 0;
+    for (uint32_t number = first; number < end; number++)
+        read_btree(number);
+    return btree_reads;
+}
+
+static void rows_that_are_read_once_are_mostly_not_kept_but_hot_ones_are(void **state)
+{
+    (void)state;
+    row_cache_resize(32 * ROW_CACHE_LEAST);
+    assert_int_equal(count_misses(0, 20000), 20000);
+    assert_in_range(count_misses(19000, 20000), 500, 1000);
+    for (int pass = 0; pass < 10; pass++)
+        count_misses(0, 20000);                      /* the index grows meanwhile */
+    assert_in_range(count_misses(0, 20000), 0, 400); /* those of full sets */
+    row_cache_resize(0);
+}
+
+static void only_the_row_that_was_marked_counts_as_verified(void **state)
+{
+    (void)state;
+    row_cache_resize(ROW_CACHE_LEAST);
+    read_btree(1);
+    assert_false(row_cache_is_verified());
+    row_cache_set_verified();
+    read_btree(2);
+    assert_false(row_cache_is_verified());
+    read_btree(1);
+    assert_true(row_cache_is_verified());
+    row_cache_resize(0);
+    read_btree(1);
+    row_cache_set_verified();
+    assert_false(row_cache_is_verified());
+}
+
 static void check_row(const struct table *t, uint32_t k)
 {
     struct runs_view *view;
@@ -88,6 +125,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(a_hot_row_is_read_once_and_outlasts_scans),
+        TEST(rows_that_are_read_once_are_mostly_not_kept_but_hot_ones_are),
+        TEST(only_the_row_that_was_marked_counts_as_verified),
         TEST(no_read_returns_an_older_or_an_omitted_value),
     };
 
