@@ -6,10 +6,12 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "core/available/object/object_lifetime.h"
+#include "core/available/object/object_summary.h"
 #include "store/changes.h"
 #include "store/lmdb/lmdb_cursor.h"
 #include "store/room.h"
 #include "store/row/index_row.h"
+#include "store/runs/row_cache.h"
 
 enum {
     OVERDRAFT = 110, /* percent of the bound of buffers beyond which writes are refused, */
@@ -126,6 +128,19 @@ static int judge_similar_row(struct store *s, struct vnode *v, struct slice key,
     return -ERR_CORRUPT;
 }
 
+/* As bucket_find(), for the row that the cache has just returned. It computes the checksum of a cached object only once. */
+static int find_in_row(struct slice bucket, struct slice key, struct bucket_reader *r)
+{
+    if (row_cache_is_verified() && object_open_unverified(&r->object, bucket) == 0 &&
+        slice_equal(r->object.key, key))
+        return 0;
+    int err = bucket_find(bucket, key, r);
+
+    if (err == 0 && !object_is_packed(bucket) && r->object.encoded.len == bucket.len)
+        row_cache_set_verified();
+    return err;
+}
+
 int store_get(struct store *s, uint32_t partition, const struct position *pos, struct slice key,
               struct slice *out)
 {
@@ -151,7 +166,7 @@ int store_get(struct store *s, uint32_t partition, const struct position *pos, s
         remember_lookup(s, v, pos, LIFETIME_NONE);
     if (err != 0)
         return engine_read_failed(s, v, err);
-    err = bucket_find(bucket, key, &s->reader);
+    err = find_in_row(bucket, key, &s->reader);
     if (err == -ERR_CORRUPT)
         engine_damaged(s, v, ENGINE_BAD_RECORD);
     if (err != 0)

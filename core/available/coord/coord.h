@@ -60,6 +60,7 @@ struct coord_reply {
     int status; /* 0 or a negated enum err */
     uint8_t need,
         got; /* of a write, or with -ERR_NOQUORUM or -ERR_NOPRIMARIES: what was needed and what came */
+    bool is_own;    /* `object` is this worker's stored one, so it needs no second verification */
     uint32_t flags; /* writes: enum put_result_flags */
     struct slice
         context; /* writes with PUT_WANT_CONTEXT: text; reads: the reply to their commands, if any */

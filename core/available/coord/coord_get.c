@@ -18,7 +18,8 @@
 
 static void answer(struct coord *c, const struct asker *asker, int status, struct slice object)
 {
-    coord_answer_get(c, asker, &(struct coord_reply){.status = status, .object = object});
+    coord_answer_get(c, asker,
+                     &(struct coord_reply){.status = status, .is_own = true, .object = object});
 }
 
 /* A read that repairs first must show what it has repaired, while the own vnode may go on to writes that nobody

@@ -189,7 +189,8 @@ static void end_reads(struct coord *c, struct request *r, struct slice agreed)
             const struct slice object = slice_of(buf_head(&s->kept) + sizeof kept, kept.object_len);
 
             coord_count(c, COORD_GET, 1);
-            coord_answer_get(c, &kept.asker, &(struct coord_reply){.object = object});
+            coord_answer_get(c, &kept.asker,
+                             &(struct coord_reply){.is_own = true, .object = object});
         } else if (!read_alone(c, &kept, &read, s->is_late)) {
             table_schedule(&c->table, r, c->now_us + AGAIN_US);
             return;

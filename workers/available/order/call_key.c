@@ -169,7 +169,9 @@ bool call_winner(struct pending *p, const struct coord_reply *answer, struct sib
     *status = answer->status;
     if (*status != 0 || answer->object.len == 0)
         return false;
-    *status = object_summary_open_either(&c->object, answer->object);
+    *status = answer->is_own && !object_is_summary(answer->object)
+                  ? object_open_unverified(&c->object, answer->object)
+                  : object_summary_open_either(&c->object, answer->object);
     return *status == 0 && object_winner(&c->object, c->engine->wall_ms, winner, NULL);
 }
 
