@@ -1,4 +1,4 @@
-/* Walking a vnode in position order, buffers included. Buffers have no order, so each call picks
+/* Walking a vnode in position order, buffers included. Buffers have only a rough order, so each call picks
  * from them the few smallest positions it needs (a bounded heap) and merges these with LMDB's rows.
  * Loop thread. */
 #include "store/engine.h"
@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/prefetch.h"
+#include "base/search.h"
 #include "store/changes.h"
 #include "store/row/index_row.h"
 #include "store/summary.h"
@@ -16,7 +17,6 @@
 enum {
     PICK_MIN = 32,
     PICK_MAX = 4096,
-    PICK_BATCH = 32, /* entries whose cache misses overlap */
     PICKS_AHEAD = 4, /* distance of the prefetch */
     PREFETCH_BYTES = 256,
     DELETED_MAX = 256, /* deleted rows of sorted runs that one move of the cursor passes */
@@ -79,24 +79,11 @@ static void offer(struct picks *p, struct pick pick)
         push(p, pick);
         return;
     }
-    if (p->cut && pick.prefix > position_high(&p->beyond))
-        return;
     if (precedes(&pick, &p->items[0]))
         pick = replace_top(p->items, p->count, pick);
     if (!p->cut || position_compare(&pick.entry->pos, &p->beyond) < 0)
         p->beyond = pick.entry->pos;
     p->cut = true;
-}
-
-/* Prefetch the buffer's next entries, and return their number. */
-static uint32_t next_batch(const struct wbuf *b, uint32_t *cursor,
-                           const struct wbuf_entry *batch[PICK_BATCH])
-{
-    uint32_t count = 0;
-
-    for (; count < PICK_BATCH && (batch[count] = wbuf_next(b, cursor)) != NULL; count++)
-        prefetch_bytes(batch[count], POSITION_BYTES);
-    return count;
 }
 
 static bool is_removed(const struct wbuf_entry *hint)
@@ -106,25 +93,33 @@ static bool is_removed(const struct wbuf_entry *hint)
 
 /* Offer all entries of a buffer from a position on; target NULL: any. `newer` is the live buffer if b is the frozen one.
  * Removed hints are left out, because a buffer may hold little else. */
-static void offer_all(struct picks *p, const struct wbuf *b, const struct wbuf *newer,
-                      const struct position *from, const uint8_t *target)
+static int offer_all(struct picks *p, struct wbuf *b, const struct wbuf *newer,
+                     const struct position *from, const uint8_t *target)
 {
-    const struct wbuf_entry *batch[PICK_BATCH];
-    uint64_t least = position_high(from);
+    const uint64_t least = position_high(from);
 
-    for (uint32_t cursor = 0, count; (count = next_batch(b, &cursor, batch)) > 0;) {
-        for (uint32_t i = 0; i < count; i++) {
-            const struct wbuf_entry *e = batch[i];
-            uint64_t prefix = position_high(&e->pos);
+    if (b->count == 0)
+        return 0;
+    const struct wbuf_order *o = wbuf_order(b);
 
-            if (prefix < least || (prefix == least && position_compare(&e->pos, from) < 0))
-                continue;
-            if (target == NULL ||
-                (!is_removed(e) && memcmp(e->data, target, 16) == 0 &&
-                 (newer == NULL || wbuf_find(newer, &e->pos, slice_of(target, 16)) == NULL)))
-                offer(p, (struct pick){prefix, e, newer == NULL});
-        }
+    if (o == NULL)
+        return -ERR_NOMEM;
+    for (uint32_t i = LOWER_BOUND(at, 0, o->ordered, o->entries[at].prefix < (least & o->mask));
+         i < b->count; i++) {
+        const struct wbuf_entry *e = o->entries[i].entry;
+        const uint64_t prefix = o->entries[i].prefix;
+
+        if (i < o->ordered && p->cut && (prefix & o->mask) > position_high(&p->beyond))
+            i = o->ordered - 1;
+        if (prefix < least || (p->cut && prefix > position_high(&p->beyond)) ||
+            (prefix == least && position_compare(&e->pos, from) < 0))
+            continue;
+        if (target == NULL ||
+            (!is_removed(e) && memcmp(e->data, target, 16) == 0 &&
+             (newer == NULL || wbuf_find(newer, &e->pos, slice_of(target, 16)) == NULL)))
+            offer(p, (struct pick){prefix, e, newer == NULL});
     }
+    return 0;
 }
 
 static struct slice pick_key(const struct pick *p)
@@ -155,16 +150,17 @@ static void settle(struct picks *p)
     p->count = kept;
 }
 
-static int pick(struct picks *p, const struct wbuf *live, const struct wbuf *frozen,
+static int pick(struct picks *p, struct wbuf *live, struct wbuf *frozen,
                 const struct position *from, uint32_t max, const uint8_t *target)
 {
     memset(p, 0, sizeof *p);
     p->capacity = max < PICK_MIN ? PICK_MIN : max > PICK_MAX ? PICK_MAX : max;
     p->items = malloc(p->capacity * sizeof *p->items);
-    if (p->items == NULL)
+    if (p->items == NULL || offer_all(p, live, NULL, from, target) != 0 ||
+        offer_all(p, frozen, live, from, target) != 0) {
+        free(p->items);
         return -ERR_NOMEM;
-    offer_all(p, live, NULL, from, target);
-    offer_all(p, frozen, live, from, target);
+    }
     settle(p);
     return 0;
 }

@@ -6,10 +6,9 @@
 #include "base/err.h"
 #include "base/prefetch.h"
 
-#include <endian.h>
 #include <stdlib.h>
 
-enum { SLOTS_FIRST = 64, UNIT = 8, HEAP_BITS = 10, USUAL_ENTRY = 320 };
+enum { SLOTS_FIRST = 64, UNIT = 8, HEAP_BITS = 10, DEALT_FROM = 128, USUAL_ENTRY = 320 };
 
 /* The tag of a position; its low bits say where in the table to begin, so that a larger table can be
  * filled without looking at entries. */
@@ -56,6 +55,7 @@ void wbuf_clear(struct wbuf *b)
         wbuf_pool_give(b->pool, b->chunks[i]);
     free(b->chunks);
     free(b->old_rows);
+    free(b->order);
     free(b->slots);
     account(b, -(int64_t)b->bytes);
     wbuf_init(b, b->pool);
@@ -211,6 +211,16 @@ static int data_room(struct wbuf *b, struct wbuf_entry *e, uint32_t len)
     return 0;
 }
 
+static void add_to_order(struct wbuf *b, struct wbuf_entry *e)
+{
+    if (b->count < b->order->capacity) {
+        b->order->entries[b->count] = (struct wbuf_sorted){position_high(&e->pos), e};
+        return;
+    }
+    free(b->order);
+    b->order = NULL;
+}
+
 int wbuf_put(struct wbuf *b, const struct position *pos, struct slice data, uint32_t key_at,
              uint32_t key_len)
 {
@@ -238,6 +248,8 @@ int wbuf_put(struct wbuf *b, const struct position *pos, struct slice data, uint
             return -ERR_NOMEM;
         slot->ref = ref;
         slot->tag = tag_of(pos);
+        if (b->order != NULL)
+            add_to_order(b, e);
         b->count++;
     } else {
         e = entry_at(b, slot->ref);
@@ -299,7 +311,7 @@ static void deal_out(struct wbuf_sorted *s, uint32_t count, unsigned same)
         end[h] = sum += next[h];
         next[h] = first;
     }
-    for (uint32_t h = 0, first = 0; h < 1 << HEAP_BITS; first = end[h++]) {
+    for (uint32_t h = 0; h < 1 << HEAP_BITS; h++) {
         while (next[h] < end[h]) {
             struct wbuf_sorted x = s[next[h]];
 
@@ -311,28 +323,52 @@ static void deal_out(struct wbuf_sorted *s, uint32_t count, unsigned same)
             }
             s[next[h]++] = x;
         }
-        if (end[h] - first > 1)
-            qsort(s + first, end[h] - first, sizeof *s, compare_sorted);
     }
+}
+
+/* List the entries, and return the leading bits of their prefixes by which they ascend. */
+static uint64_t list_roughly(const struct wbuf *b, struct wbuf_sorted *out)
+{
+    uint64_t some = 0, all = UINT64_MAX;
+    uint32_t cursor = 0, n = 0;
+
+    for (struct wbuf_entry *e; (e = wbuf_next(b, &cursor)) != NULL; n++)
+        out[n].entry = e;
+    ASSERT(n == b->count);
+    for (uint32_t i = 0; i < n; i++) {
+        out[i].prefix = position_high(&out[i].entry->pos);
+        some |= out[i].prefix;
+        all &= out[i].prefix;
+    }
+    if (n < DEALT_FROM || some == all)
+        return 0;
+    const unsigned same = (unsigned)__builtin_clzll(some ^ all);
+
+    deal_out(out, n, same);
+    return ~(UINT64_MAX >> same >> HEAP_BITS);
 }
 
 void wbuf_sort(const struct wbuf *b, struct wbuf_sorted *out)
 {
-    uint64_t some = 0, all = UINT64_MAX;
-    uint32_t cursor = 0, n = 0;
-    struct wbuf_entry *e;
+    const uint64_t mask = list_roughly(b, out);
 
-    while ((e = wbuf_next(b, &cursor)) != NULL) {
-        uint64_t prefix;
-
-        memcpy(&prefix, e->pos.b, sizeof prefix);
-        out[n++] = (struct wbuf_sorted){be64toh(prefix), e};
-        some |= out[n - 1].prefix;
-        all &= out[n - 1].prefix;
+    for (uint32_t first = 0, end; first < b->count; first = end) {
+        end = first + 1;
+        while (end < b->count && ((out[end].prefix ^ out[first].prefix) & mask) == 0)
+            end++;
+        if (end - first > 1)
+            qsort(out + first, end - first, sizeof *out, compare_sorted);
     }
-    ASSERT(n == b->count);
-    if (n >= 1 << HEAP_BITS && some != all)
-        deal_out(out, n, (unsigned)__builtin_clzll(some ^ all));
-    else
-        qsort(out, n, sizeof *out, compare_sorted);
+}
+
+const struct wbuf_order *wbuf_order(struct wbuf *b)
+{
+    const uint32_t capacity = b->count + b->count / 8;
+
+    if (b->order != NULL)
+        return b->order;
+    b->order = malloc(sizeof *b->order + capacity * sizeof *b->order->entries);
+    if (b->order != NULL)
+        *b->order = (struct wbuf_order){b->count, capacity, list_roughly(b, b->order->entries)};
+    return b->order;
 }

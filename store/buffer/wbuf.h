@@ -41,6 +41,18 @@ struct wbuf_slot {
     uint32_t ref; /* place of the entry in the arena in units of 8 bytes, plus 1; 0: empty */
 };
 
+struct wbuf_sorted {
+    uint64_t prefix; /* first 8 bytes of the position as a number */
+    struct wbuf_entry *entry;
+};
+
+/* All entries of a buffer. The first `ordered` ascend by the bits of their prefixes that `mask` has. */
+struct wbuf_order {
+    uint32_t ordered, capacity;
+    uint64_t mask;
+    struct wbuf_sorted entries[];
+};
+
 struct wbuf {
     struct wbuf_pool *pool;
     struct wbuf_slot *slots;
@@ -55,6 +67,7 @@ struct wbuf {
     uint32_t old_row_count, old_row_capacity;
     struct wbuf_entry *written; /* by the last wbuf_put() */
     struct wbuf_tally tally;
+    struct wbuf_order *order; /* NULL until wbuf_order() */
 };
 
 void wbuf_init(struct wbuf *b, struct wbuf_pool *pool);
@@ -85,10 +98,9 @@ int wbuf_put(struct wbuf *b, const struct position *pos, struct slice data, uint
 struct wbuf_entry *wbuf_next(const struct wbuf *b, uint32_t *cursor);
 
 /* All entries in (position, key) order into `out`, which has room for b->count. */
-struct wbuf_sorted {
-    uint64_t prefix; /* first 8 bytes of the position as a number */
-    struct wbuf_entry *entry;
-};
 void wbuf_sort(const struct wbuf *b, struct wbuf_sorted *out);
+
+/* For scans. The buffer keeps the result until it has grown by an eighth. NULL without memory. */
+const struct wbuf_order *wbuf_order(struct wbuf *b);
 
 #endif

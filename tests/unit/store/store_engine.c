@@ -254,6 +254,19 @@ static void a_scan_sees_each_key_once_wherever_it_lies(void **state)
     store_close(s);
 }
 
+static void a_scan_sees_the_keys_that_have_come_since_the_last_one(void **state)
+{
+    struct store *s = kit_open(dir);
+
+    (void)state;
+    for (unsigned count = 0; count < 3500;) {
+        for (unsigned end = count + 1 + count / 20; count < end; count++)
+            kit_put(s, count, 1);
+        assert_int_equal(scan_all(s, 20 + count % 100), count);
+    }
+    store_close(s);
+}
+
 struct hints {
     unsigned count;
     uint64_t sum;
@@ -783,6 +796,7 @@ int main(void)
         TEST(a_flush_that_was_asked_for_ends_while_clients_write),
         TEST(no_dot_is_issued_twice),
         TEST(a_scan_sees_each_key_once_wherever_it_lies),
+        TEST(a_scan_sees_the_keys_that_have_come_since_the_last_one),
         TEST(hints_are_kept_by_target_until_removed),
         TEST(removed_hints_do_not_shorten_a_batch),
         TEST(leaves_are_a_function_of_what_is_stored),
