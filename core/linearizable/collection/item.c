@@ -10,6 +10,15 @@
 #define BLOCK_BYTES 4000
 #define PAUSE_ITEMS 256 /* that a sort merges between two pauses */
 
+/* A sort by keys makes each pass without a pause. */
+#define FEWEST_KEYS  64
+#define MOST_KEYS    (1u << 17)
+#define SHARED_BYTES 64
+
+#define SIGN ((uint64_t)1 << 63)
+
+typedef int item_compare_fn(const struct item *a, const struct item *b);
+
 struct item_block {
     struct item_block *next;
     size_t used, capacity;
@@ -85,8 +94,7 @@ void item_batch_free(struct item_batch *batch)
 }
 
 /* Most sorts are by score. Those need no call, and no branch that the CPU would mispredict. */
-static inline bool is_before(const struct item *a, const struct item *b,
-                             int (*compare)(const struct item *a, const struct item *b))
+static inline bool is_before(const struct item *a, const struct item *b, item_compare_fn *compare)
 {
     return compare == item_compare && a->score != b->score ? a->score < b->score
                                                            : compare(a, b) < 0;
@@ -94,7 +102,7 @@ static inline bool is_before(const struct item *a, const struct item *b,
 
 /* qsort() need not be stable. `spare` has room for half of the items. */
 static void merge_sort(struct data_txn *txn, struct item *items, size_t len, struct item *spare,
-                       int (*compare)(const struct item *a, const struct item *b))
+                       item_compare_fn *compare)
 {
     size_t half = len / 2;
 
@@ -114,24 +122,6 @@ static void merge_sort(struct data_txn *txn, struct item *items, size_t len, str
     }
 }
 
-void item_batch_sort(struct data_txn *txn, struct item_batch *batch,
-                     int (*compare)(const struct item *a, const struct item *b))
-{
-    /* The comparisons are work too. */
-    size_t rounds = 64 - (size_t)__builtin_clzll(batch->len | 1);
-
-    if (batch->len < 2 || !data_txn_charge(txn, batch->len * rounds))
-        return;
-    if (batch->len >= PAUSE_ITEMS)
-        data_txn_pause(txn);
-    struct item *spare = malloc(batch->len / 2 * sizeof *spare);
-    if (spare == NULL)
-        data_txn_fail(txn, -ERR_NOMEM);
-    else
-        merge_sort(txn, batch->items, batch->len, spare, compare);
-    free(spare);
-}
-
 /* Integers have no leading zeros, so the longer text has the larger magnitude. */
 static int compare_integers(const struct item *a, const struct item *b)
 {
@@ -143,6 +133,110 @@ static int compare_integers(const struct item *a, const struct item *b)
     if (x.len != y.len)
         return x.len > y.len ? sign : -sign;
     return sign * slice_compare(x, y);
+}
+
+/* A number that never falls where the order of the items rises. */
+struct keyed {
+    uint64_t key;
+    size_t place;
+};
+
+static uint64_t key_of(const struct item *item, item_compare_fn *compare, size_t shared)
+{
+    const double score = item->score + 0.0; /* not -0 */
+    uint8_t bytes[sizeof(uint64_t)] = {0};
+    int64_t number;
+    uint64_t bits;
+
+    if (compare == compare_integers)
+        return number_parse_int64(item->member, &number) ? (uint64_t)number ^ SIGN : 0;
+    if (compare == item_compare_members) {
+        for (size_t i = shared; i < item->member.len && i < shared + sizeof bytes; i++)
+            bytes[i - shared] = item->member.data[i];
+        return load_be64(bytes);
+    }
+    memcpy(&bits, &score, sizeof bits);
+    return bits & SIGN ? ~bits : bits | SIGN;
+}
+
+/* The length of a prefix that all members have. */
+static size_t shared_len(const struct item *items, size_t len)
+{
+    size_t shared = min_u64(items->member.len, SHARED_BYTES);
+
+    for (const struct item *item = items; item < items + len; item++)
+        while (shared > 0 && !slice_has_prefix(item->member, slice_of(items->member.data, shared)))
+            shared--;
+    return shared;
+}
+
+/* A stable radix sort on the bytes of the keys that `differing` has. Returns the one of the two arrays that has the result. */
+static struct keyed *sort_keys(struct data_txn *txn, struct keyed *from, struct keyed *to,
+                               size_t len, uint64_t differing)
+{
+    while (differing != 0 && data_txn_pause_after(txn, len)) {
+        const int shift = __builtin_ctzll(differing);
+        struct keyed *next = from;
+        uint32_t starts[1 + UINT8_MAX + 1] = {0};
+
+        differing &= ~((uint64_t)UINT8_MAX << shift);
+        for (size_t i = 0; i < len; i++)
+            starts[1 + (uint8_t)(from[i].key >> shift)]++;
+        for (size_t digit = 1; digit <= UINT8_MAX; digit++)
+            starts[digit] += starts[digit - 1];
+        for (size_t i = 0; i < len; i++)
+            to[starts[(uint8_t)(from[i].key >> shift)]++] = from[i];
+        from = to;
+        to = next;
+    }
+    return from;
+}
+
+/* Only items with equal keys are compared. `spare` has room for all items, and `keys` for twice as many. */
+static void sort_by_keys(struct data_txn *txn, struct item *items, size_t len, struct item *spare,
+                         struct keyed *keys, item_compare_fn *compare)
+{
+    const size_t shared = compare == item_compare_members ? shared_len(items, len) : 0;
+    uint64_t differing = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        keys[i] = (struct keyed){key_of(&items[i], compare, shared), i};
+        differing |= keys[i].key ^ keys->key;
+    }
+    keys = sort_keys(txn, keys, keys + len, len, differing);
+    memcpy(spare, items, len * sizeof *items);
+    for (size_t i = 0; i < len; i++)
+        items[i] = spare[keys[i].place];
+    for (size_t first = 0, end = 1; end <= len; end++) {
+        if (end < len && keys[end].key == keys[first].key)
+            continue;
+        if (end - first > 1)
+            merge_sort(txn, items + first, end - first, spare, compare);
+        first = end;
+    }
+}
+
+void item_batch_sort(struct data_txn *txn, struct item_batch *batch, item_compare_fn *compare)
+{
+    /* The comparisons are work too. */
+    size_t len = batch->len, rounds = 64 - (size_t)__builtin_clzll(len | 1);
+    bool has_keys =
+        len >= FEWEST_KEYS && len <= MOST_KEYS &&
+        (compare == item_compare || compare == item_compare_members || compare == compare_integers);
+
+    if (len < 2 || !data_txn_charge(txn, len * rounds))
+        return;
+    if (len >= PAUSE_ITEMS)
+        data_txn_pause(txn);
+    struct item *spare = malloc(has_keys ? len * (sizeof *spare + 2 * sizeof(struct keyed))
+                                         : len / 2 * sizeof *spare);
+    if (spare == NULL)
+        data_txn_fail(txn, -ERR_NOMEM);
+    else if (has_keys)
+        sort_by_keys(txn, batch->items, len, spare, (void *)(spare + len), compare);
+    else
+        merge_sort(txn, batch->items, len, spare, compare);
+    free(spare);
 }
 
 bool item_batch_sort_integers(struct data_txn *txn, struct item_batch *batch)
