@@ -367,6 +367,10 @@ void loop_turn(struct loop *l, uint64_t wait_us)
     dispatch(l);
     call_timers(l);
     run_tasks(l);
+    for (struct loop_hook *h = l->hooks; h != NULL; h = h->next)
+        if (h->after_tasks != NULL)
+            h->after_tasks(h->arg);
+    run_tasks(l);
 }
 
 void loop_run(struct loop *l)

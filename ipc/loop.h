@@ -50,10 +50,11 @@ struct loop_task {
 
 /* Run at the start of every turn, before the loop may sleep, in the order of registration. Returning
  * true forbids sleeping in this turn: there is more to do. awake (may be NULL) is called right after
- * the sleep, before anything is dispatched: the pair brackets "I sleep, wake me by eventfd". */
+ * the sleep, before anything is dispatched: the pair brackets "I sleep, wake me by eventfd".
+ * after_tasks (may be NULL) is called near the end of a turn. The tasks that it defers still run in that turn. */
 struct loop_hook {
     bool (*before_sleep)(void *arg);
-    loop_call_fn *awake;
+    loop_call_fn *awake, *after_tasks;
     void *arg;
     struct loop_hook *next;
 };

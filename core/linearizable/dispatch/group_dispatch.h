@@ -17,6 +17,7 @@ void group_dispatch_close(struct group_set *s);
 /* Do what is due. Returns the monotonic time at which to call it again at the latest, which is not
  * after now_ms if work is left. With nothing to do it costs a few instructions. */
 uint64_t group_dispatch_turn(struct group_set *s);
+bool group_dispatch_is_due(const struct group_set *s);
 
 /* End a wait; the set keeps no timeout for it. The outcome follows within about twice the timeout of a
  * request. It is the command's reply if the leader has served the waiter first. */

@@ -79,11 +79,16 @@ static void turn_forwarders(struct group_set *s)
     }
 }
 
+bool group_dispatch_is_due(const struct group_set *s)
+{
+    return s->now_ms >= s->due_ms;
+}
+
 /* Forwarders go before the replicas and again after them, so that a request or a reply that stays in this
  * worker needs no second turn. */
 uint64_t group_dispatch_turn(struct group_set *s)
 {
-    if (s->now_ms < s->due_ms)
+    if (!group_dispatch_is_due(s))
         return s->due_ms;
     uint64_t due_ms = GROUP_NEVER;
 

@@ -217,6 +217,39 @@ static void a_hook_can_forbid_sleeping(void **state)
     loop_free(loop);
 }
 
+struct late_work {
+    struct loop *loop;
+    struct loop_task task;
+    unsigned runs, runs_before_hook;
+};
+
+static void run_late_work(void *arg)
+{
+    ((struct late_work *)arg)->runs++;
+}
+
+static void defer_late_work(void *arg)
+{
+    struct late_work *w = arg;
+
+    w->runs_before_hook = w->runs;
+    loop_defer(w->loop, &w->task, run_late_work, w);
+}
+
+static void a_task_that_a_hook_defers_after_the_others_runs_in_the_same_turn(void **state)
+{
+    struct late_work w = {.loop = loop_new()};
+    struct loop_hook hook = {.after_tasks = defer_late_work, .arg = &w};
+
+    (void)state;
+    loop_hook(w.loop, &hook);
+    defer_late_work(&w);
+    loop_turn(w.loop, 0);
+    assert_int_equal(w.runs_before_hook, 1);
+    assert_int_equal(w.runs, 2);
+    loop_free(w.loop);
+}
+
 struct stopper {
     struct loop *loop;
     int fd;
@@ -265,6 +298,7 @@ int main(void)
         cmocka_unit_test(a_watch_removed_in_a_turn_is_not_called_in_it),
         cmocka_unit_test(deferred_tasks_run_once_at_the_end_of_the_turn),
         cmocka_unit_test(a_hook_can_forbid_sleeping),
+        cmocka_unit_test(a_task_that_a_hook_defers_after_the_others_runs_in_the_same_turn),
         cmocka_unit_test(the_loop_runs_until_it_is_stopped),
     };
 

@@ -68,6 +68,8 @@ struct group_host {
     int recovery_fd;
     int script_fd;   /* the scripts' threads write it */
     uint64_t due_ms; /* what the timer is armed for */
+    bool is_busy;    /* the last turn has left work */
+    bool has_turned; /* in after_tasks() */
     uint64_t hand_over_until_us;
     uint64_t yield_us; /* the end of this iteration's time slice for the scripts of shards */
 
@@ -552,9 +554,9 @@ static void begin_slice(struct group_host *h)
     h->yield_us = now_us + (slice_us > SLICE_US ? slice_us : SLICE_US);
 }
 
-static bool before_sleep(void *arg)
+/* Returns true if work remains. */
+static bool take_turn(struct group_host *h)
 {
-    struct group_host *h = arg;
     uint64_t now_us = h->w->engine.now_us;
 
     if (h->w->engine.view == NULL)
@@ -575,6 +577,28 @@ static bool before_sleep(void *arg)
         return true;
     wake_at(h, due_ms);
     return false;
+}
+
+/* New work gets its turn at once, so that its replies leave without another iteration of the loop. */
+static void after_tasks(void *arg)
+{
+    struct group_host *h = arg;
+
+    h->has_turned = !h->is_busy && group_dispatch_is_due(h->set);
+    if (!h->has_turned)
+        return;
+    store_kick(h->w->store); /* the turn may send the mail of database 0 too */
+    h->is_busy = take_turn(h);
+}
+
+/* Long work gets one slice in each iteration. */
+static bool before_sleep(void *arg)
+{
+    struct group_host *h = arg;
+
+    if (!h->has_turned || !h->is_busy)
+        h->is_busy = take_turn(h);
+    return h->is_busy;
 }
 
 static void after_sleep(void *arg)
@@ -730,7 +754,8 @@ int group_host_open(struct worker *w)
     h->report.set = h->set;
     h->report.store = h->store;
     h->report.worker = w;
-    h->hook = (struct loop_hook){.before_sleep = before_sleep, .awake = after_sleep, .arg = h};
+    h->hook = (struct loop_hook){
+        .before_sleep = before_sleep, .awake = after_sleep, .after_tasks = after_tasks, .arg = h};
     loop_hook(w->loop, &h->hook);
     after_sleep(h);
     w->engine.group_set = h->set;
