@@ -79,8 +79,6 @@ void counter_each_info_field(const char *section,
     size_t prefix = strlen(section);
 
     for (uint32_t i = 0; i < COUNTER_COUNT; i++) {
-        if (strstr(table[i].info, section) == NULL)
-            continue;
         for (const char *at = table[i].info; *at != 0; at += strspn(at, " ")) {
             size_t len = strcspn(at, " ");
 
@@ -96,7 +94,8 @@ void counter_sum(const struct counter_block *b, uint64_t *sums)
     for (uint32_t i = 0; i < COUNTER_COUNT; i++) {
         uint64_t value = counter_get(b, (enum counter)i);
 
-        if (table[i].kind == KIND_GAUGE && strncmp(table[i].unit, "max", 3) == 0)
+        if (table[i].kind == KIND_GAUGE && table[i].unit[0] == 'm' &&
+            strncmp(table[i].unit, "max", 3) == 0)
             sums[i] = value > sums[i] ? value : sums[i];
         else
             sums[i] += value;

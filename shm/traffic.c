@@ -64,6 +64,8 @@ uint64_t traffic_percentile_us(const struct traffic *t, double share)
 {
     struct hist latency;
 
+    if (t->requests == 0)
+        return 0;
     traffic_latency(t, &latency);
     return hist_percentile_us(&latency, share);
 }

@@ -82,9 +82,11 @@ static void fill_identity(const struct worker *w, struct worker_info *info)
 static void fill_node(const struct worker *w, struct worker_info *info)
 {
     static struct node_view view;
+    static bool is_read; /* these fields never change */
 
-    if (node_seg_read(&w->node, &view) != 0)
+    if (!is_read && node_seg_read(&w->node, &view) != 0)
         return;
+    is_read = true;
     info->node_pid = (uint32_t)view.supervisor_pid;
     if (w->engine.wall_ms > view.started_ms)
         info->uptime_s = (w->engine.wall_ms - view.started_ms) / 1000u;
@@ -158,6 +160,8 @@ void worker_info_fill(void *arg, struct worker_info *info)
     info->workers = w->workers;
     info->worker = w->index;
     info->tcp_port = (uint16_t)w->conf.node.port;
+    if (info->skips_usage)
+        return;
     resident_bytes(&info->rss_bytes, &info->memory_bytes);
     if (getrusage(RUSAGE_SELF, &usage) == 0) {
         info->cpu_user = (double)seconds_and_us(usage.ru_utime) / 1e6;

@@ -133,7 +133,7 @@ void conn_name_peer(struct conn *conn)
 
 void conn_local_address(const struct conn *conn, char out[CONN_ADDRESS])
 {
-    if (!unix_address(conn->wire.fd, out))
+    if (!conn->unix_socket || !unix_address(conn->wire.fd, out))
         address_of(conn->wire.fd, getsockname, out);
 }
 

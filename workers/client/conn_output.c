@@ -432,7 +432,8 @@ static bool expects_more(const struct conn *conn)
         return false;
     if (conn->stall == CONN_OUTPUT)
         return conn->in_flight > 0 || !conn_output_high(conn);
-    return conn->stall == CONN_RUNS && conn->in_flight > 0 && !conn->streams;
+    return (conn->stall == CONN_RUNS || (conn->stall == CONN_ORDER && conn->steps.running)) &&
+           conn->in_flight > 0 && !conn->streams;
 }
 
 static void coalesce_due(void *arg)

@@ -41,6 +41,7 @@ struct database_info {
 };
 
 struct worker_info {
+    bool skips_usage;    /* set by INFO beforehand: it shows neither memory nor CPU time */
     bool standalone;     /* set by INFO: the client is to see a server without cluster mode */
     bool cluster_client; /* set by INFO: the client adds up the workers of the slot map */
     bool not_ready;      /* set by INFO: the client is to see a replica without a master */

@@ -72,9 +72,14 @@ struct config_reply {
 
 static bool is_wanted(const struct call *call, const char *name)
 {
-    for (uint32_t i = 2; i < call->argc; i++)
-        if (glob_match(call->argv[i], slice_str(name), true))
+    for (uint32_t i = 2; i < call->argc; i++) {
+        const int first = call->argv[i].len > 0 ? call->argv[i].data[0] | ' ' : 0;
+
+        /* A first letter rules most names out. */
+        if ((first < 'a' || first > 'z' || first == name[0]) &&
+            glob_match(call->argv[i], slice_str(name), true))
             return true;
+    }
     return false;
 }
 
@@ -91,6 +96,8 @@ static void offer_number(struct config_reply *r, const char *name, long long n)
 {
     char value[24];
 
+    if (!is_wanted(r->call, name))
+        return;
     snprintf(value, sizeof value, "%lld", n);
     offer(r, name, value);
 }

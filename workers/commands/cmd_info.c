@@ -279,6 +279,24 @@ static void write_datacenter_lines(struct resp_out *out, const struct engine *e,
 
 /* ---- sections ---- */
 
+static void write_field(struct resp_out *out, struct slice field, struct slice value)
+{
+    resp_raw(out, field.data, field.len);
+    resp_raw(out, ":", 1);
+    resp_raw(out, value.data, value.len);
+    resp_raw(out, "\r\n", 2);
+}
+
+static void write_number(struct resp_out *out, struct slice field, uint64_t value)
+{
+    char text[NUMBER_INT64_SIZE];
+
+    if (value <= INT64_MAX)
+        write_field(out, field, number_format_int64((int64_t)value, text));
+    else
+        resp_printf(out, "%.*s:%llu\r\n", (int)field.len, field.data, (ull)value);
+}
+
 #define SECTION(name, title, text)                                                                 \
     static void write_##name(struct resp_out *out, const struct engine *e,                         \
                              const struct worker_info *i)                                          \
@@ -286,12 +304,12 @@ static void write_datacenter_lines(struct resp_out *out, const struct engine *e,
         (void)out;                                                                                 \
         (void)e;                                                                                   \
         (void)i;
-#define NUMBER(field, value, text)       resp_printf(out, #field ":%llu\r\n", (ull)(value));
+#define NUMBER(field, value, text)       write_number(out, slice_str(#field), (uint64_t)(value));
 #define REAL(field, digits, value, text) resp_printf(out, #field ":%.*f\r\n", digits, value);
-#define TEXT(field, value, text)         resp_printf(out, #field ":%s\r\n", value);
+#define TEXT(field, value, text)         write_field(out, slice_str(#field), slice_str(value));
 #define BYTES(field, value, text)                                                                  \
     resp_printf(out, #field ":%s\r\n", human(value, (char[HUMAN_BYTES]){0}));
-#define FIXED(field, value) resp_printf(out, #field ":" value "\r\n");
+#define FIXED(field, value) write_field(out, slice_str(#field), slice_str(value));
 #define KEYSPACE(field, keys, expires, text)                                                       \
     if ((keys) > 0)                                                                                \
         resp_printf(out, #field ":keys=%llu,expires=%llu,avg_ttl=0,subexpiry=0\r\n", (ull)(keys),  \
@@ -308,25 +326,40 @@ static const struct info_section {
 #include "workers/client/info.def"
 };
 
-struct counter_writer {
-    struct resp_out *out;
-    const uint64_t *values;
-};
+/* The counters' fields in the order of the sections. The first INFO lists them. */
+static struct {
+    struct counter_field {
+        enum counter counter;
+        struct slice name;
+    } all[2 * COUNTER_COUNT];
+    size_t count, starts[sizeof info_sections / sizeof *info_sections + 1];
+} counter_fields;
 
-static void write_counter(void *arg, enum counter c, const char *field, int len)
+static void add_counter_field(void *arg, enum counter c, const char *name, int len)
 {
-    const struct counter_writer *w = arg;
+    (void)arg;
+    ASSERT(counter_fields.count < sizeof counter_fields.all / sizeof *counter_fields.all);
+    counter_fields.all[counter_fields.count++] =
+        (struct counter_field){c, slice_of(name, (size_t)len)};
+}
 
-    resp_printf(w->out, "%.*s:%llu\r\n", len, field, (ull)w->values[c]);
+static void list_counter_fields(void)
+{
+    for (size_t s = 0; s < sizeof info_sections / sizeof *info_sections; s++) {
+        counter_each_info_field(info_sections[s].name, add_counter_field, NULL);
+        counter_fields.starts[s + 1] = counter_fields.count;
+    }
 }
 
 static void write_section(struct resp_out *out, size_t section, const struct engine *e,
                           const struct worker_info *info)
 {
-    struct counter_writer writer = {.out = out, .values = info->counters};
-
+    if (counter_fields.count == 0)
+        list_counter_fields();
     info_sections[section].write(out, e, info);
-    counter_each_info_field(info_sections[section].name, write_counter, &writer);
+    for (size_t i = counter_fields.starts[section]; i < counter_fields.starts[section + 1]; i++)
+        write_number(out, counter_fields.all[i].name,
+                     info->counters[counter_fields.all[i].counter]);
 }
 
 /* Sections that need a request to every worker. Their bits follow those of the table. errorstats is a
@@ -383,9 +416,12 @@ static bool has_section(const struct engine *e, const struct info_section *secti
 static void write_sections(struct call *call, uint32_t database, uint64_t wanted,
                            struct resp_out *text)
 {
-    struct worker_info info;
+    struct worker_info info = {.skips_usage = true};
 
-    cmd_get_info(call, &info);
+    for (size_t s = 0; s < sizeof info_sections / sizeof *info_sections; s++)
+        if (info_sections[s].write == write_memory || info_sections[s].write == write_cpu)
+            info.skips_usage &= !(wanted >> s & 1);
+    call->engine->info(call->engine->arg, &info);
     info.selected_database = database;
     info.selected = database_info_get(call->engine, call->conn, &info, database);
     if (database == 0 && !engine_groups(call->engine).db0_linearizable)
