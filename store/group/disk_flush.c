@@ -10,7 +10,8 @@
 
 enum {
     RUNS_TXN_BYTES = 512 << 10, /* a sync of the log may wait for this much */
-    CONVERTED_STEPS = 2,        /* the conversion must outrun the B-tree's growth */
+    GENTLE_TXN_BYTES = 128 << 10,
+    CONVERTED_STEPS = 2, /* the conversion must outrun the B-tree's growth */
 };
 
 /* Most of the change stream is deleted unread. */
@@ -21,7 +22,9 @@ static bool stays_plain(struct slice key)
 
 struct runs_options disk_flush_runs_options(const struct disk_flush_limits *limits)
 {
-    return (struct runs_options){.txn_bytes = min_u64(limits->step_bytes, RUNS_TXN_BYTES),
+    const uint64_t most = limits->is_gentle ? GENTLE_TXN_BYTES : RUNS_TXN_BYTES;
+
+    return (struct runs_options){.txn_bytes = min_u64(limits->step_bytes, most),
                                  .batch_bytes = limits->step_bytes,
                                  .space = limits->space,
                                  .encoding = limits->encoding,

@@ -17,6 +17,7 @@ struct disk_flush_limits {
     uint64_t btree_bytes; /* a larger B-tree is converted */
     enum runs_space space;
     enum runs_encoding encoding;
+    bool is_gentle; /* clients wait for syncs of the log, and the flush is in no hurry */
 };
 
 struct disk_flush {

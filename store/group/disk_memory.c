@@ -18,7 +18,9 @@ enum {
     FULL_DISK_EXTRA = 16 << 20,
     LONG_ROWS_TABLE = 16 << 20,
     BULK_BYTES = 8 << 20, /* of row batches make whole ranges, so more would save nothing */
-    BULKS_MOST = 64,      /* batches and spans in a table; each read passes them */
+    GENTLE_GAP_US = 10000,
+    GENTLE_SHARE = 8,
+    BULKS_MOST = 64, /* batches and spans in a table; each read passes them */
 };
 
 static uint64_t table_bytes(const struct disk_replica *r)
@@ -209,6 +211,14 @@ size_t disk_memory_txn_bytes(const struct disk_replica *r)
     uint64_t share = memory / ALL_TXNS_SHARE / disk_max(disk_memory_usage(r).files, 1);
 
     return disk_min(memory / TXN_SHARE, disk_max(share, disk_share(r, TXN_MIN, SHARD_TXN_MIN))) + 1;
+}
+
+/* Writes are arriving, but much more slowly than the flush takes them. */
+bool disk_memory_flushes_gently(const struct disk_replica *r)
+{
+    return r->last_applied_us + GENTLE_GAP_US > clock_mono_us() &&
+           r->rows->live.bytes < r->rows->frozen.bytes / GENTLE_SHARE &&
+           disk_memory_usage(r).tables < disk_memory_table_budget(r->store) / 8 * 5;
 }
 
 void disk_memory_trim_cache(struct disk_replica *r)

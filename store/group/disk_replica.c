@@ -347,6 +347,7 @@ static struct disk_flush_limits flush_limits(const struct disk_replica *r)
         .step_bytes = disk_min(disk_min(disk_memory_txn_bytes(r), DISK_FLUSH_STEP), fitting),
         .btree_bytes = r->store->conf.btree_bytes,
         .encoding = encoding_of(r),
+        .is_gentle = disk_memory_flushes_gently(r),
         .space = is_short ? RUNS_SPACE_SHORT : RUNS_SPACE_AMPLE};
 }
 

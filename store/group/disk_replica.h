@@ -238,6 +238,7 @@ bool disk_memory_needs_flush(const struct disk_replica *r);
 
 /* The limit of a flush's transaction. */
 size_t disk_memory_txn_bytes(const struct disk_replica *r);
+bool disk_memory_flushes_gently(const struct disk_replica *r);
 void disk_memory_trim_cache(struct disk_replica *r);
 
 /* Free some of the memory of flushed tables. Returns true if there is more. */
