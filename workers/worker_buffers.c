@@ -18,6 +18,7 @@ enum {
     LONG_TRIM_BYTES = 128 << 20,
     IDLE_BYTES = 1 << 20, /* an idle worker writes less in IDLE_US */
     IDLE_US = 2000000,
+    LONG_IDLE_US = 8000000,       /* short bursts of writes keep their few megabytes until then */
     CACHE_SHARE = 4,              /* of the write buffers' limits, at most */
     CACHE_REGROWTH_US = 10000000, /* a resize empties it */
 };
@@ -40,13 +41,14 @@ void worker_buffers_open(struct worker *w)
     }
 }
 
-static bool note_idle(struct worker *w, uint64_t written)
+/* Returns for how long the worker has been idle. */
+static uint64_t note_idle(struct worker *w, uint64_t written)
 {
     if (written >= w->buffers.written_bytes + IDLE_BYTES) {
         w->buffers.written_bytes = written;
         w->buffers.written_us = w->engine.now_us;
     }
-    return w->engine.now_us >= w->buffers.written_us + IDLE_US;
+    return w->engine.now_us - w->buffers.written_us;
 }
 
 /* By itself the allocator returns only mapped blocks and the end of its heap. A trim holds its lock, so another thread would
@@ -60,8 +62,10 @@ static void trim_heap(struct worker *w, uint64_t allocated, uint64_t limit, uint
     bool after_large_request =
         busy_ms > w->buffers.trimmed_busy_ms && busy_ms < w->engine.now_us / 1000;
     bool after_burst = written >= w->buffers.trimmed_written_bytes + TRIM_BUSY_BYTES;
-    bool is_due = note_idle(w, written)
-                      ? after_large_request || after_burst || peak >= allocated + TRIM_IDLE_BYTES
+    uint64_t idle_us = note_idle(w, written);
+    uint64_t spare = idle_us >= LONG_IDLE_US ? TRIM_IDLE_BYTES : TRIM_BUSY_BYTES;
+    bool is_due = idle_us >= IDLE_US
+                      ? after_large_request || after_burst || peak >= allocated + spare
                       : peak >= max_u64(allocated, limit) + TRIM_BUSY_BYTES;
 
     if (!is_due)
