@@ -57,6 +57,18 @@ void mergeable_free(struct mergeable *s)
     *s = (struct mergeable){0};
 }
 
+void mergeable_reuse(struct mergeable *s)
+{
+    struct mergeable_block *first = s->blocks;
+
+    if (first == NULL || first->next != NULL) {
+        mergeable_free(s);
+        return;
+    }
+    first->used = 0;
+    *s = (struct mergeable){.blocks = first, .block_count = 1};
+}
+
 void mergeable_adopt(struct mergeable *s, struct mergeable *from)
 {
     struct mergeable_block **last = &s->blocks;

@@ -233,6 +233,7 @@ struct visitor {
     mergeable_visit_fn *visit;
     void *arg;
     enum mergeable_type type;
+    struct mergeable *cells; /* of the current entry */
 };
 
 static bool visit_key(void *arg, struct slice key)
@@ -252,16 +253,16 @@ static int visit_score(struct page_scan *scan, const struct page_entry *entry)
 static int visit_members(struct page_scan *scan, const struct page_entry *entry)
 {
     const struct visitor *v = scan->arg;
-    struct mergeable cells = {.type = v->type};
+    struct mergeable *cells = v->cells;
     struct mergeable_member member;
     int rc = 0;
 
-    mergeable_decode_entry(&cells, entry->value, &cells);
-    for (uint32_t cursor = 0, rank = 0; rc == 0 && mergeable_next(&cells, &cursor, &member);)
+    mergeable_reuse(cells);
+    cells->type = v->type;
+    mergeable_decode_entry(cells, entry->value, cells);
+    for (uint32_t cursor = 0, rank = 0; rc == 0 && mergeable_next(cells, &cursor, &member);)
         rc = rank++ >= scan->skip && !v->visit(v->arg, &member);
-    rc = cells.error != 0 ? cells.error : rc;
-    mergeable_free(&cells);
-    return rc;
+    return cells->error != 0 ? cells->error : rc;
 }
 
 /* After a miss the counts are wrong. */
@@ -272,9 +273,12 @@ static bool may_read_ranks(struct mergeable *s)
     return s->error == 0;
 }
 
-static void scan_tree(struct mergeable *s, struct page_scan scan, struct visitor visitor)
+static void scan_tree(struct mergeable *s, struct page_scan scan, mergeable_visit_fn *visit,
+                      void *arg)
 {
     struct mergeable_part *part = s->paged->parts;
+    struct mergeable cells = {0};
+    struct visitor visitor = {visit, arg, s->type, &cells};
 
     scan.counted = true;
     scan.arg = &visitor;
@@ -282,6 +286,7 @@ static void scan_tree(struct mergeable *s, struct page_scan scan, struct visitor
         mergeable_fail(s, page_tree_scan(s->store,
                                          scan.visit == visit_score ? &part->scores : &part->members,
                                          &scan));
+    mergeable_free(&cells);
 }
 
 void mergeable_visit_ranks(struct mergeable *s, uint64_t rank, uint64_t expected,
@@ -291,7 +296,7 @@ void mergeable_visit_ranks(struct mergeable *s, uint64_t rank, uint64_t expected
                              .expected = expected,
                              .visit = s->type == MERGEABLE_ZSET ? visit_score : visit_members};
 
-    scan_tree(s, scan, (struct visitor){visit, arg, s->type});
+    scan_tree(s, scan, visit, arg);
 }
 
 void mergeable_visit_hashes(struct mergeable *s, uint64_t hash, uint64_t expected,
@@ -303,7 +308,7 @@ void mergeable_visit_hashes(struct mergeable *s, uint64_t hash, uint64_t expecte
     struct page_scan scan = {
         .from = slice_of(key, sizeof key), .expected = expected, .visit = visit_members};
 
-    scan_tree(s, scan, (struct visitor){visit, arg, s->type});
+    scan_tree(s, scan, visit, arg);
 }
 
 uint64_t mergeable_count_before(struct mergeable *s, mergeable_visit_fn *before, void *arg)
@@ -312,6 +317,6 @@ uint64_t mergeable_count_before(struct mergeable *s, mergeable_visit_fn *before,
 
     if (may_read_ranks(s))
         s->error = page_tree_rank(s->store, &s->paged->parts->scores, visit_key,
-                                  &(struct visitor){before, arg, s->type}, &rank);
+                                  &(struct visitor){before, arg, s->type, NULL}, &rank);
     return min_u64(rank, s->size); /* ZRANGEBYLEX on different scores breaks the precondition */
 }

@@ -58,6 +58,9 @@ void mergeable_see(struct mergeable *s, struct dot dot);
 /* Memory that lives as long as the state. NULL after a failure. */
 void *mergeable_alloc(struct mergeable *s, size_t size);
 
+/* As mergeable_free(), but a small state keeps its memory for the next use. */
+void mergeable_reuse(struct mergeable *s);
+
 /* Take over the memory and the failure of `from`. */
 void mergeable_adopt(struct mergeable *s, struct mergeable *from);
 

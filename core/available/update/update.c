@@ -349,7 +349,8 @@ static int execute(struct host *host, const struct data_lender *lender, struct s
                                            .random_bits = random_bits,
                                            .execution_ns = host->now_ns,
                                            .lender = lender,
-                                           .pause = pauses ? pause_request : NULL};
+                                           .pause = pauses ? pause_request : NULL,
+                                           .pause_work = may_write ? 0 : UPDATE_ACCESS_WORK};
     static const struct data_request_extension extension = {.run = run_extension};
     struct buf effects = {0};
     int rc = data_request_execute_with(&keyspace, &effects, request, may_write, reply,

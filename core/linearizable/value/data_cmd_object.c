@@ -99,6 +99,7 @@ static uint64_t collection_bytes(struct collection *c)
     enum data_type type = c->key.head.type;
 
     c->omits_values = true;
+    collection_expect(c, 0, size < USAGE_SAMPLES ? size : USAGE_SAMPLES, false);
     do {
         struct item item = collection_at(c, count);
 
