@@ -118,16 +118,25 @@ static void read_chunks(struct data_txn *txn, const struct data_key *key, size_t
     data_lookahead_end(txn, &loop.lookahead);
 }
 
-/* Read a range of one extent, or of the chunks in its place. It lies within the string. */
-static void read_extent(struct data_txn *txn, const struct data_key *key, size_t offset, size_t len,
-                        uint8_t *out)
+const uint8_t *data_bytes_peek(struct data_txn *txn, const struct data_key *key, size_t offset,
+                               size_t len, uint8_t *room)
 {
     struct slice extent;
 
     if (get_extent(txn, key, offset / DATA_EXTENT, &extent))
-        memcpy(out, extent.data + offset % DATA_EXTENT, len);
-    else
-        read_chunks(txn, key, offset, len, out);
+        return extent.data + offset % DATA_EXTENT;
+    read_chunks(txn, key, offset, len, room);
+    return room;
+}
+
+/* Read a range of one extent, or of the chunks in its place. It lies within the string. */
+static void read_extent(struct data_txn *txn, const struct data_key *key, size_t offset, size_t len,
+                        uint8_t *out)
+{
+    const uint8_t *bytes = data_bytes_peek(txn, key, offset, len, out);
+
+    if (bytes != out)
+        memcpy(out, bytes, len);
 }
 
 static void probe_extent_or_chunks(struct data_txn *dry, const void *context, uint64_t index)

@@ -19,6 +19,10 @@ static inline size_t data_bytes_step(const struct data_key *key)
 struct slice data_bytes_view(struct data_txn *txn, const struct data_key *key, size_t offset,
                              size_t len);
 
+/* A range within one data_bytes_step(), in `room` or in its row. It is valid until the next row access. */
+const uint8_t *data_bytes_peek(struct data_txn *txn, const struct data_key *key, size_t offset,
+                               size_t len, uint8_t *room);
+
 /* Does the string have exactly these bytes? */
 bool data_bytes_equal(struct data_txn *txn, const struct data_key *key, struct slice bytes);
 

@@ -141,13 +141,21 @@ static size_t read_piece(struct data_txn *txn, const struct data_key *key, struc
 
 static int64_t count_bits(struct data_txn *txn, const struct data_key *key, struct range range)
 {
-    uint8_t piece[DATA_EXTENT];
-    size_t at = (size_t)range.start / 8, len;
+    const size_t first = (size_t)range.start / 8, end = (size_t)range.end / 8 + 1;
+    uint8_t room[DATA_EXTENT];
     int64_t count = 0;
 
-    data_txn_expect(txn, ((size_t)range.end / 8 + 1 - at) / DATA_ELEMENT_BYTES);
-    for (; (len = read_piece(txn, key, range, at, 0, piece)) > 0; at += len)
+    data_txn_expect(txn, (end - first) / DATA_ELEMENT_BYTES);
+    for (size_t at = first, len; at < end && txn->error == 0; at += len) {
+        len = min_u64(end - at, data_bytes_step(key) - at % data_bytes_step(key));
+        const uint8_t *piece = data_bytes_peek(txn, key, at, len, room);
+
         count += (int64_t)popcount_bytes(piece, len);
+        if (at == first)
+            count -= __builtin_popcount(piece[0] >> (8 - range.start % 8));
+        if (at + len == end)
+            count -= __builtin_popcount(piece[len - 1] & 0x7f >> range.end % 8);
+    }
     return count;
 }
 

@@ -167,6 +167,7 @@ void data_cmd_keys(struct data_call *call)
     struct iterator it;
 
     resp_init(&filter.names);
+    data_txn_expect(call->txn, call->txn->state.keys);
     for (start(&it, call->txn, 0, &filter.options); it.valid; advance(&it))
         collect(&filter, &it);
     reply_names(call, &filter);

@@ -140,11 +140,13 @@ static bool merge_keys(struct data_call *call, struct counter *c,
 /* As in Redis, counting a single key stores the count in its header. */
 void data_cmd_pfcount(struct data_call *call)
 {
-    uint8_t registers[HYPERLOGLOG_REGISTERS] = {0};
+    uint8_t registers[HYPERLOGLOG_REGISTERS];
     bool single = call->argc == 2, any_dense = false;
     struct counter c;
     uint64_t count;
 
+    if (!single)
+        memset(registers, 0, sizeof registers);
     if (single ? !open_header(call, 1, &c) : !merge_keys(call, &c, registers, &any_dense))
         return;
     if (!single) {
@@ -152,6 +154,7 @@ void data_cmd_pfcount(struct data_call *call)
     } else if (!hyperloglog_cached_count(&c.h, &count)) {
         if (!read_registers(call, &c))
             return;
+        memset(registers, 0, sizeof registers);
         merge_counter(call->txn, &c, registers);
         count = hyperloglog_estimate(registers);
         hyperloglog_cache_count(&c.h, count);

@@ -88,12 +88,14 @@ uint8_t hyperloglog_get(const struct hyperloglog *h, uint32_t index)
 
 static void unpack(const struct hyperloglog *h, uint8_t registers[HYPERLOGLOG_REGISTERS])
 {
-    for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i += 8) {
-        uint64_t x = load_le64(h->bytes + quad_offset(i));
+    for (uint32_t i = 0; i < HYPERLOGLOG_REGISTERS; i += 16) {
+        uint64_t x [[gnu::vector_size(16)]] = {load_le64(h->bytes + quad_offset(i)),
+                                               load_le64(h->bytes + quad_offset(i) + 6)};
 
         x = (x & 0xffffff) | (x & 0xffffff000000) << 8;
         x = (x & 0x00000fff00000fff) | (x & 0x00fff00000fff000) << 4;
-        store_le64(registers + i, (x & 0x003f003f003f003f) | (x & 0x0fc00fc00fc00fc0) << 2);
+        x = (x & 0x003f003f003f003f) | (x & 0x0fc00fc00fc00fc0) << 2;
+        store_le64(store_le64(registers + i, x[0]), x[1]);
     }
 }
 
@@ -160,12 +162,14 @@ bool hyperloglog_decode(struct hyperloglog *h)
         return true;
     if (h->len > HYPERLOGLOG_MAX)
         return false;
+    memset(h->sparse_registers, 0, sizeof h->sparse_registers);
     while (offset < h->len) {
         struct hyperloglog_run run = hyperloglog_run_at(h, offset);
 
         if (run.count > HYPERLOGLOG_REGISTERS - index)
             return false;
-        memset(h->sparse_registers + index, run.value, run.count);
+        for (uint32_t i = 0; run.value != 0 && i < run.count && i < RUN_COUNT_MAX; i++)
+            h->sparse_registers[index + i] = run.value;
         index += run.count;
         offset += run.size;
     }

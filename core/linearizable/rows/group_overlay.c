@@ -3,10 +3,15 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/prefetch.h"
 #include "core/linearizable/data/data_keyspace.h"
 
 /* The bytes of a key that decide a comparison mostly end this far into its row. */
 #define KEY_REACH 48
+
+/* A cursor fetches so much of the rows that it will reach, starting in their owner's struct. */
+#define AHEAD_BYTES 192
+#define OWNER_BYTES 16
 
 /* Passing this many rows costs less than a search. */
 #define NEAR_ROWS 4
@@ -423,8 +428,12 @@ int group_overlay_seek(struct group_overlay_cursor *c, struct slice key, struct 
 int group_overlay_next(struct group_overlay_cursor *c, struct slice *found)
 {
     ASSERT(c->row != NULL || c->lower_taken);
-    if (c->row != NULL)
+    if (c->row != NULL) {
         set_upper(c, c->row->next[0]);
+        for (unsigned level = 0; c->upper != NULL && level < c->upper->levels; level++)
+            prefetch_bytes((const void *)((uintptr_t)c->upper->next[level] - OWNER_BYTES),
+                           AHEAD_BYTES);
+    }
     int rc = c->lower_taken ? note_lower(c, next_lower(c)) : 0;
 
     return rc != 0 ? rc : settle(c, found);

@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_request.h"
 
 /* Fewer keys or members stay in the CPU's caches, and fewer lookups gain too little from waiting together. */
+#define FROM_KEYS    1024
 #define FROM_SIZE    16384
 #define FROM_LOOKUPS 3
 
@@ -231,7 +232,7 @@ static void prefetch_elements(struct group_batch *b, struct slice items, uint32_
 /* The shards of a database compete for the same caches. */
 static bool has_few_keys(const struct data_state *state)
 {
-    return state->keys < (uint64_t)FROM_SIZE >> state->shard_bits;
+    return state->keys < (uint64_t)FROM_KEYS >> state->shard_bits;
 }
 
 size_t group_prefetch(struct group_batch *b, struct slice items)
