@@ -46,6 +46,8 @@
 #define PROTOCOL_PACKED_ITEMS 10
 /* The first version in which a linearizable database may acknowledge writes before their sync. */
 #define PROTOCOL_EVERYSEC 10
+/* The first version in which the change stream shares the values of its log entry. */
+#define PROTOCOL_SHARED_VALUES 10
 
 struct protocol_range {
     uint8_t oldest, newest;

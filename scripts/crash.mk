@@ -19,7 +19,7 @@ $(BUILD)/dictionary-crash: $(call objects,tests/crash/dictionary_crash.c tests/c
 
 crash: programs $(BUILD)/sim $(BUILD)/crash $(BUILD)/group-crash $(BUILD)/node-crash $(BUILD)/dictionary-crash
 	$(BUILD)/crash --states $(STATES)
-	$(BUILD)/group-crash --states $(STATES) --refills 300 --bulk 1000
+	$(BUILD)/group-crash --states $(STATES) --refills 300 --bulk 1000 --stream 1000
 	$(BUILD)/group-crash --states $(STATES) --btree-bytes 0 --refills 300
 	$(BUILD)/group-crash --states $(STATES) --replicas 3
 	$(BUILD)/group-crash --states $(STATES) --replicas 4 --everysec 1

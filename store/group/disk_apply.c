@@ -4,11 +4,15 @@
 #include "base/err.h"
 #include "base/number.h"
 #include "base/prefetch.h"
+#include "core/linearizable/data/data_change.h"
 
 enum {
     EFFECTS_AHEAD = 1024, /* bytes */
     CONVERTING_BYTES = 64 << 10,
     CONVERTED_BYTES = 16 << 20,
+    STUBBED_BYTES = 512, /* a shorter segment costs little more than its stub */
+    STUBBED_SHARE = 4,   /* of its entry; a smaller one is not worth the log that it would keep */
+    MARK_ENTRIES = 16,   /* share one struct disk_stub_mark */
 };
 
 static bool has_epoch(struct slice key)
@@ -31,7 +35,19 @@ static void note_delete(struct disk_deletes *d, struct slice key)
     d->elements += disk_apply_is_element(key);
 }
 
-/* Store the first effects, up to a bulk effect. They are well-formed. */
+static void store_row(struct disk_rows *r, const struct data_effect *effect, uint64_t hash,
+                      struct group_overlay_queue *queue)
+{
+    size_t before = r->live.count;
+
+    disk_table_store(&r->live, effect, hash, queue);
+    if (effect->kind == DATA_EFFECT_DELETE && r->live.count > before)
+        note_delete(&r->deletes, effect->row.key);
+    if (effect->row.value.len > r->largest)
+        r->largest = effect->row.value.len;
+}
+
+/* Store the first puts and deletes. They are well-formed. */
 static void store_some(struct disk_rows *r, struct slice *effects,
                        struct group_overlay_queue *queue)
 {
@@ -46,26 +62,70 @@ static void store_some(struct disk_rows *r, struct slice *effects,
     ASSERT(count > 0);
     for (size_t i = 0; i < count; i++)
         disk_table_prefetch_node(&r->live, hashes[i]);
-    for (size_t i = 0; i < count; i++) {
-        size_t before = r->live.count;
+    for (size_t i = 0; i < count; i++)
+        store_row(r, &some[i], hashes[i], queue);
+}
 
-        disk_table_store(&r->live, &some[i], hashes[i], queue);
-        if (some[i].kind == DATA_EFFECT_DELETE && r->live.count > before)
-            note_delete(&r->deletes, some[i].row.key);
-        if (some[i].row.value.len > r->largest)
-            r->largest = some[i].row.value.len;
+struct entry {
+    struct slice effects;
+    uint64_t index; /* 0: it gets no stub */
+    uint8_t stub[DATA_STUB_BYTES];
+    struct buf segment;
+};
+
+/* Turn a DATA_EFFECT_SEGMENT into a put. A second call for it allocates nothing. */
+static int make_put(struct entry *e, struct data_effect *effect)
+{
+    size_t len;
+    int err = data_effects_assemble(e->effects, effect, NULL, &len);
+
+    if (err != 0 || data_change_revision_of(effect->row.key) == 0 || len > UINT32_MAX)
+        return -ERR_FORMAT;
+    if (e->index != 0 && len >= STUBBED_BYTES && len >= e->effects.len / STUBBED_SHARE) {
+        effect->row.value =
+            data_change_encode_stub((struct data_stub){(uint32_t)len, e->index}, e->stub);
+    } else {
+        buf_clear(&e->segment);
+        if (buf_reserve(&e->segment, len) == NULL)
+            return -ERR_NOMEM;
+        err = data_effects_assemble(e->effects, effect, &e->segment, &len);
+        effect->row.value = buf_slice(&e->segment);
     }
+    effect->kind = DATA_EFFECT_PUT;
+    return err;
+}
+
+/* Without memory for a mark, the log only stays a little longer. */
+static void note_stub(struct disk_stubs *s, struct disk_stub_mark mark)
+{
+    if (buf_len(&s->marks) > 0 && s->last / MARK_ENTRIES == mark.index / MARK_ENTRIES)
+        buf_truncate(&s->marks, buf_len(&s->marks) - sizeof mark);
+    (void)buf_append(&s->marks, &mark, sizeof mark);
+    s->first = s->first != 0 ? s->first : mark.index;
+    s->last = mark.index;
+}
+
+static void store_segment(struct disk_rows *r, struct entry *e, struct data_effect *effect,
+                          struct group_overlay_queue *queue)
+{
+    ASSERT(make_put(e, effect) == 0);
+    store_row(r, effect, disk_tree_hash(&r->tree, effect->row.key), queue);
+    if (effect->row.value.data == e->stub)
+        note_stub(&r->stubs,
+                  (struct disk_stub_mark){e->index, data_change_revision_of(effect->row.key)});
 }
 
 /* Verify the effects, and make the items of the bulk ones. */
-static int plan_effects(struct disk_rows *r, struct slice rest, struct disk_room *room,
-                        struct group_bulks *bulks)
+static int plan_effects(struct disk_rows *r, struct entry *e, struct slice rest,
+                        struct disk_room *room, struct group_bulks *bulks)
 {
     struct data_effect effect;
     struct group_bulk *bulk;
     int err;
 
     while ((err = data_effects_next_logged(&rest, &effect)) == 0) {
+        if (effect.kind == DATA_EFFECT_SEGMENT && (err = make_put(e, &effect)) != 0)
+            return err;
         if (data_effect_is_bulk(&effect)) {
             if ((err = group_bulk_new(&effect, &bulk)) != 0)
                 return err;
@@ -125,13 +185,24 @@ int disk_rows_apply_expanded(struct disk_rows *r, struct slice effects)
 
 int disk_rows_apply(struct disk_rows *r, struct slice effects)
 {
+    return disk_rows_apply_entry(r, effects, 0, 0);
+}
+
+int disk_rows_apply_entry(struct disk_rows *r, struct slice effects, size_t from, uint64_t index)
+{
+    struct entry entry = {.effects = effects, .index = index};
     struct disk_room room = {0};
     struct group_bulks bulks = {0};
     struct group_overlay_queue queue = {0};
-    int err = plan_effects(r, effects, &room, &bulks);
+    struct data_effect effect;
+
+    if (from > 0)
+        slice_skip(&effects, from);
+    int err = plan_effects(r, &entry, effects, &room, &bulks);
 
     if (err == 0 && bulks.count > bulks.spans && !takes_batches(r, effects, &bulks)) {
         group_bulk_free_all(&bulks);
+        buf_free(&entry.segment);
         return disk_rows_apply_expanded(r, effects);
     }
     if (err == 0 && (err = disk_table_reserve(&r->live, &room)) == 0)
@@ -143,13 +214,18 @@ int disk_rows_apply(struct disk_rows *r, struct slice effects)
             store_some(r, &effects, &queue);
             continue;
         }
-        ASSERT(data_effects_next_logged(&effects, &(struct data_effect){0}) == 0);
+        ASSERT(data_effects_next_logged(&effects, &effect) == 0);
+        if (effect.kind == DATA_EFFECT_SEGMENT) {
+            store_segment(r, &entry, &effect, &queue);
+            continue;
+        }
         group_overlay_drain(&r->live.overlay, &queue);
         group_bulk_remove(&bulks, bulk);
         disk_table_add_bulk(&r->live, bulk);
     }
     group_overlay_drain(&r->live.overlay, &queue);
     group_bulk_free_all(&bulks);
+    buf_free(&entry.segment);
     return err;
 }
 

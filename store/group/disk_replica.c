@@ -448,7 +448,7 @@ static int apply(void *context, const struct raft_entry *entry)
     if (entry->kind == RAFT_ENTRY_DATA)
         err = !r->between_fragments && disk_replica_tables_full(r, r->rows)
                   ? -ERR_AGAIN
-                  : disk_rows_apply(r->rows, group_fragment_effects(entry));
+                  : disk_stubs_apply(r, entry, now_us);
     r->throttled = err == -ERR_AGAIN;
     if (err == -ERR_FORMAT)
         return err;
@@ -476,7 +476,9 @@ static int apply(void *context, const struct raft_entry *entry)
 static int get(void *context, struct slice key, struct slice *value)
 {
     ASSERT(is_open(context));
-    return disk_rows_get(((struct disk_replica *)context)->rows, key, value);
+    return key.data[0] == DATA_SPACE_CHANGES
+               ? disk_stubs_get(context, key, value)
+               : disk_rows_get(((struct disk_replica *)context)->rows, key, value);
 }
 
 static int seek(void *context, struct slice key, struct data_row *row)
@@ -766,6 +768,7 @@ void disk_replica_advance(struct disk_replica *r)
     due_us = disk_min(due_us, advance_idle(r, now_us));
     due_us = disk_min(due_us, plan_idle_flush(r, now_us));
     due_us = disk_min(due_us, disk_log_advance(&r->log, now_us, &r->space, is_resting(r, now_us)));
+    due_us = disk_min(due_us, disk_stubs_advance(r, now_us));
     /* Snapshots and the scrub are throttled, so they go first and leave the rest to a flush. */
     due_us = disk_min(due_us, disk_snapshot_advance(r, now_us));
     due_us = disk_min(due_us, disk_scrub_advance(r, now_us));

@@ -3,6 +3,7 @@
  *   disk_recover.c   opens and closes it, in a background thread
  *   disk_replica.c   the callbacks of struct group_disk, and the choice of background work
  *   disk_retention.c how much of the flushed log it keeps
+ *   disk_stubs.c     leaves the change stream in that log, and takes it from there
  *   disk_memory.c    the memory that the replicas share
  *   disk_snapshot.c  sends snapshots
  *   disk_stage.c     receives them */
@@ -108,6 +109,9 @@ struct disk_replica {
         between_fragments; /* the rows hold only some fragments of a batch, so no flush may begin */
     uint64_t last_applied_us;
     bool keys_counted; /* since then */
+
+    uint64_t stubbed_us;     /* when it last made a stub */
+    uint64_t plain_until_us; /* until then it makes none, and replaces those that it has */
 
     /* The file system, as the probe job last saw it. That job also syncs the control file. */
     struct disk_measurement {
@@ -217,6 +221,22 @@ void disk_retention_set(void *context, struct raft_retention retention);
 
 /* The newest flushed entry that begins a segment, and after which enough log remains. All zero if there is none. */
 struct raft_point disk_retention_discard_point(const struct disk_replica *r);
+
+/* disk_stubs.c */
+
+/* Apply the effects of a RAFT_ENTRY_DATA, as disk_rows_apply() does. */
+int disk_stubs_apply(struct disk_replica *r, const struct raft_entry *entry, uint64_t now_us);
+
+/* The `get` of struct group_disk, for a row of the change stream. */
+int disk_stubs_get(struct disk_replica *r, struct slice key, struct slice *value);
+
+/* Must the log stay from before this entry? */
+bool disk_stubs_need(const struct disk_replica *r, uint64_t index);
+
+/* A snapshot is wanted. Returns true while it must wait, because the receiver would get stubs without their log. */
+bool disk_stubs_delay_snapshot(struct disk_replica *r);
+
+uint64_t disk_stubs_advance(struct disk_replica *r, uint64_t now_us);
 
 /* disk_memory.c */
 

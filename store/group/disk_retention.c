@@ -61,6 +61,8 @@ static bool is_needed(const struct disk_replica *r, uint64_t index, uint64_t kep
     /* Neither the log nor a snapshot is compressed. */
     uint64_t copy_bytes = disk_snapshot_bytes(r) + r->rows->runs.saved_bytes;
 
+    if (disk_stubs_need(r, index))
+        return true;
     if (r->space.admission != SPACE_OPEN || kept >= r->space.free_bytes)
         return false;
     if (kept < disk_share(r, keep_bytes / KEEP_SHARE, 0) && r->space.level < SPACE_SHORT &&

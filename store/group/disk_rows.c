@@ -89,6 +89,8 @@ int disk_rows_open(struct disk_rows *r, bool verify)
     int err = disk_tree_open(&r->tree, r->dir, verify, &r->flushed);
 
     if (err == 0) {
+        r->stubs.first = r->flushed.first_stub;
+        r->stubs.last = r->flushed.applied.point.index;
         disk_tree_visit_pinned(&r->tree, pin_row, r);
         measure_file(r, &r->tree);
         take_measures(r);
@@ -106,6 +108,7 @@ void disk_rows_free(struct disk_rows *r)
     lmdb_env_close(r->tree.env);
     disk_table_free(&r->live);
     disk_table_free(&r->frozen);
+    buf_free(&r->stubs.marks);
     free(r->work.walk_memory);
     free(r);
 }
@@ -402,7 +405,7 @@ void disk_rows_freeze(struct disk_rows *r)
     r->work.flush.retried = r->work.flush.ended = false;
     r->work.flush.tombstones = 0;
     r->work.flush.during = r->flushed;
-    r->work.flush.after = (struct disk_progress){r->applied, r->flushed.complete};
+    r->work.flush.after = (struct disk_progress){r->applied, r->flushed.complete, r->stubs.first};
 }
 
 bool disk_rows_thaw(struct disk_rows *r)

@@ -40,12 +40,24 @@ struct disk_pinned {
     uint8_t value[GROUP_PINNED_BYTES];
 };
 
+/* The stubs among the rows whose segments are still retained. disk_stubs.c explains them. */
+struct disk_stubs {
+    uint64_t first, last; /* they name only entries in this range; `first` is 0 if there is none */
+    struct buf marks;     /* of struct disk_stub_mark, oldest first */
+};
+
+/* The stubs of all entries up to this one end at this revision or before. */
+struct disk_stub_mark {
+    uint64_t index, revision;
+};
+
 struct disk_rows {
     struct disk_jobs *jobs;
     struct group_store_stats *stats;
     const char *dir;
     struct disk_tree tree;
     struct disk_table live, frozen;
+    struct disk_stubs stubs;
 
     struct raft_base applied;     /* the caller keeps it up to date */
     struct disk_progress flushed; /* what the file says */
@@ -134,7 +146,10 @@ static inline uint64_t disk_rows_disk_bytes(const struct disk_rows *r)
 /* All effects or none. -ERR_FORMAT, -ERR_NOMEM. */
 int disk_rows_apply(struct disk_rows *r, struct slice effects);
 
-/* The same, but each row of a batch becomes a node. */
+/* The same for the effects from the offset `from` on. Unless `index` is 0, a long segment becomes a stub that names that entry. */
+int disk_rows_apply_entry(struct disk_rows *r, struct slice effects, size_t from, uint64_t index);
+
+/* Like disk_rows_apply(), but each row of a batch becomes a node. */
 int disk_rows_apply_expanded(struct disk_rows *r, struct slice effects);
 
 /* Add the rows of a snapshot's batch, whose bytes may hold anything. The live table has no node. -ERR_FORMAT, -ERR_NOMEM. */

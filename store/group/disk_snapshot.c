@@ -157,7 +157,7 @@ static int snapshot_open(void *context, const struct node_id *to, uint64_t least
     size_t i = 0;
 
     ASSERT(find_sender(r, to) == NULL);
-    if (r->rows->flushed.applied.point.index < least) {
+    if (disk_stubs_delay_snapshot(r) || r->rows->flushed.applied.point.index < least) {
         r->flush_wanted |= !r->rows->flushing && r->unflushed_bytes > 0;
         disk_snapshot_hurry(r);
         disk_replica_advance(r);

@@ -325,7 +325,7 @@ static void install(void *context, const struct raft_base *base, uint64_t comple
     if (rows != r->rows)
         disk_replica_retire(r, r->rows);
     rows->applied = *base;
-    rows->flushed = (struct disk_progress){*base, complete};
+    rows->flushed = (struct disk_progress){.applied = *base, .complete = complete};
     rows->error = whole ? 0 : -ERR_CORRUPT;
     r->rows = rows;
     r->damaged = r->flush_wanted = r->between_fragments = r->keys_counted = false;

@@ -21,6 +21,7 @@
 #include <stdio.h>
 
 enum { VERSION_WITH_RUNS = 2, PROGRESS_HEAD = 24, ROW_OVERHEAD = 16, VERIFY_BYTES = 16 << 20 };
+enum { VERSION_HAS_STUBS = 0x100, PROGRESS_MAX = PROGRESS_HEAD + DISK_BASE_MAX + 8 };
 
 static_assert(DATA_ROW_KEY_MAX == RUN_KEY_MAX, "runs hold any row");
 
@@ -166,24 +167,45 @@ static uint64_t version_of(const struct disk_tree *t)
 /* Add the version and the checksum, and write the row. */
 static int seal_progress(const struct disk_tree *t, uint8_t *bytes, size_t len)
 {
-    store_le64(bytes + 8, version_of(t));
+    store_le64(bytes + 8, version_of(t) | (load_le64(bytes + 8) & VERSION_HAS_STUBS));
     store_le64(bytes, hash64_seed(bytes + 8, len - 8, t->id));
     return lmdb_write_put(t->env, LMDB_META, slice_str(progress_key), slice_of(bytes, len));
 }
 
 static bool is_sound_progress(const struct disk_tree *t, struct slice v)
 {
-    return v.len >= PROGRESS_HEAD && v.len <= PROGRESS_HEAD + DISK_BASE_MAX &&
+    return v.len >= PROGRESS_HEAD && v.len <= PROGRESS_MAX &&
            load_le64(v.data) == hash64_seed(v.data + 8, v.len - 8, t->id);
 }
 
 int disk_tree_put_progress(const struct disk_tree *t, const struct disk_progress *progress)
 {
     ASSERT(progress->applied.point.index <= progress->complete);
-    uint8_t bytes[PROGRESS_HEAD + DISK_BASE_MAX];
+    uint8_t bytes[PROGRESS_MAX];
     uint8_t *p = store_le64(bytes + 16, progress->complete);
 
-    return seal_progress(t, bytes, PROGRESS_HEAD + disk_record_encode_base(&progress->applied, p));
+    p += disk_record_encode_base(&progress->applied, p);
+    store_le64(bytes + 8, progress->first_stub != 0 ? VERSION_HAS_STUBS : 0);
+    if (progress->first_stub != 0)
+        p = store_le64(p, progress->first_stub);
+    return seal_progress(t, bytes, (size_t)(p - bytes));
+}
+
+static uint64_t stored_version(const uint8_t *progress)
+{
+    return load_le64(progress + 8) & ~(uint64_t)VERSION_HAS_STUBS;
+}
+
+static int decode_progress(struct slice v, struct disk_progress *out)
+{
+    size_t tail = load_le64(v.data + 8) & VERSION_HAS_STUBS ? 8 : 0;
+
+    if (v.len < PROGRESS_HEAD + tail)
+        return -ERR_CORRUPT;
+    out->complete = load_le64(v.data + 16);
+    out->first_stub = load_le(v.data + v.len - tail, tail);
+    return disk_record_decode_base(slice_of(v.data + PROGRESS_HEAD, v.len - PROGRESS_HEAD - tail),
+                                   &out->applied);
 }
 
 static int get_progress(const struct disk_tree *t, struct disk_progress *out)
@@ -195,20 +217,18 @@ static int get_progress(const struct disk_tree *t, struct disk_progress *out)
         return err == -ERR_NOTFOUND ? -ERR_CORRUPT : err;
     if (!is_sound_progress(t, v))
         return -ERR_CORRUPT;
-    if (load_le64(v.data + 8) > VERSION_WITH_RUNS)
+    if (stored_version(v.data) > VERSION_WITH_RUNS)
         return -ERR_VERSION;
-    if (load_le64(v.data + 8) != version_of(t))
+    if (stored_version(v.data) != version_of(t))
         return -ERR_CORRUPT;
     if ((err = runs_reader(t->env, &(struct runs_view *){NULL})) != 0)
         return err;
-    out->complete = load_le64(v.data + 16);
-    return disk_record_decode_base(slice_of(v.data + PROGRESS_HEAD, v.len - PROGRESS_HEAD),
-                                   &out->applied);
+    return decode_progress(v, out);
 }
 
 int disk_tree_rewrite_progress(const struct disk_tree *t)
 {
-    uint8_t copy[PROGRESS_HEAD + DISK_BASE_MAX];
+    uint8_t copy[PROGRESS_MAX];
     struct slice value;
     int err = lmdb_write_find(t->env, LMDB_META, slice_str(progress_key), &value);
 
@@ -352,20 +372,18 @@ struct progress_search {
 static int salvage_progress(void *arg, struct slice key, struct slice value)
 {
     struct progress_search *s = arg;
-    uint8_t copy[PROGRESS_HEAD + DISK_BASE_MAX];
+    uint8_t copy[PROGRESS_MAX];
 
     if (value.len < PROGRESS_HEAD || value.len > sizeof copy)
         return 0;
     memcpy(copy, value.data, value.len);
     if (!bitflip_correct_hashed(copy + 8, value.len - 8, s->tree->id, copy))
         return 0;
-    if (load_le64(copy + 8) > VERSION_WITH_RUNS)
+    if (stored_version(copy) > VERSION_WITH_RUNS)
         return -ERR_VERSION;
     s->intact =
         slice_equal(key, slice_str(progress_key)) && memcmp(copy, value.data, value.len) == 0;
-    s->out->complete = load_le64(copy + 16);
-    return disk_record_decode_base(slice_of(copy + PROGRESS_HEAD, value.len - PROGRESS_HEAD),
-                                   &s->out->applied);
+    return decode_progress(slice_of(copy, value.len), s->out);
 }
 
 int disk_tree_salvage(const struct disk_tree *t, struct lmdb_salvage *file,

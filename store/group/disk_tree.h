@@ -3,7 +3,7 @@
  *
  *   meta   "progress" -> checksum(8) version(8) complete(8) applied (a base: disk_record.h)
  *
- * The version is 2 if the file has runs, so that older releases refuse it. */
+ * The version is 2 if the file has runs, so that older releases refuse it. If 0x100 is added to it, first_stub(8) follows. */
 #ifndef CLOCKWISE_STORE_GROUP_DISK_TREE_H
 #define CLOCKWISE_STORE_GROUP_DISK_TREE_H
 
@@ -23,6 +23,7 @@ struct disk_tree {
 struct disk_progress {
     struct raft_base applied; /* with the configuration in force there */
     uint64_t complete;
+    uint64_t first_stub; /* `first` of struct disk_stubs, at `applied` */
 };
 
 /* Of a key in the memory tables. */

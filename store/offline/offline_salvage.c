@@ -164,7 +164,8 @@ int offline_salvage_build(struct offline_salvage *s, const char *folder)
     ASSERT(!s->is_built);
     int err = offline_rows_apply(&s->rows, &s->log);
 
-    w.flush.during = w.flush.after = (struct disk_progress){s->next.base, s->next.complete};
+    w.flush.during = w.flush.after =
+        (struct disk_progress){.applied = s->next.base, .complete = s->next.complete};
     if (err == 0 && folder != NULL) {
         w.rows = disk_rows_new(NULL, &s->rows.stats, folder, s->group, s->next.rows);
         err = w.rows == NULL ? -ERR_NOMEM : disk_tree_create(&w.rows->tree, folder);

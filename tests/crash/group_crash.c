@@ -9,6 +9,7 @@
  * Before the rounds, --refills times a replica loses power while it receives a snapshot, and must then complete that.
  * Sorted runs travel as row batches, so those cuts hit their appends.
  * And --bulk times it loses power while it applies and flushes row batches and deleted spans.
+ * And --stream times while it flushes stubs of the change stream, restores their segments, and discards their log.
  * The first --everysec replicas acknowledge most entries before their sync. One that has lost any must have a new voter id.
  * The replica converts a B-tree above --btree-bytes to sorted runs. With 0 it keeps the B-tree. */
 #include "base/log.h"
@@ -19,6 +20,7 @@
 #include "tests/crash/commit_rig.h"
 #include "tests/crash/group_rig.h"
 #include "tests/crash/recorder.h"
+#include "tests/crash/stream_rig.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -515,9 +517,47 @@ static void cut_bulk_changes(struct rand *rand, uint64_t cuts)
     ASSERT(mixed > 0);
 }
 
+static void cut_change_stream(struct rand *rand, uint64_t cuts)
+{
+    struct rig *r = &replicas->live;
+    uint64_t needed_log = 0;
+
+    start_replicas();
+    recorder_begin(live_dir);
+    init_rig(r, replicas, live_dir);
+    rig_found(r);
+    open_receiver(r, live_dir);
+    size_t first = recorder_now();
+
+    for (int round = 0; round < 12; round++) {
+        stream_write(r, 20 + rand_below(rand, 60));
+        (round % 4 == 3 ? rig_flush : stream_flush)(r);
+        ((struct disk_replica *)r->context)->plain_until_us = 0;
+    }
+    ASSERT(r->image.base > STREAM_RETAINED);
+    rig_close(r);
+    recorder_end();
+    for (uint64_t i = 1, moments = recorder_now() - first; i <= cuts; i++) {
+        recorder_make(cut_dir, first + moments * i / cuts, rand);
+        open_receiver(r, cut_dir);
+        ASSERT(!r->disk->stored.damaged);
+        needed_log += rig_rows(r)->flushed.first_stub != 0;
+        bulk_catch_up(r);
+        if (i % 2 == 0)
+            rig_flush(r);
+        ASSERT(i % 2 != 0 || stream_count_stubs(r) == 0);
+        ASSERT(stream_count_lost(r) == 0);
+        rig_close(r);
+        recorder_remove(cut_dir);
+    }
+    printf("%" PRIu64 " of %" PRIu64 " power cuts left segments only in the flushed log\n",
+           needed_log, cuts);
+    ASSERT(needed_log > 0);
+}
+
 int main(int argc, char **argv)
 {
-    uint64_t states = 2000, bulk_cuts = 0, seed = rand_id() % 1000000;
+    uint64_t states = 2000, bulk_cuts = 0, stream_cuts = 0, seed = rand_id() % 1000000;
     const char *tmp = getenv("TMPDIR");
     char root[FILE_PATH];
     struct rand rand;
@@ -530,13 +570,14 @@ int main(int argc, char **argv)
                            : strcmp(argv[i], "--sample") == 0      ? &sample
                            : strcmp(argv[i], "--refills") == 0     ? &refills
                            : strcmp(argv[i], "--bulk") == 0        ? &bulk_cuts
+                           : strcmp(argv[i], "--stream") == 0      ? &stream_cuts
                            : strcmp(argv[i], "--everysec") == 0    ? &everysec
                                                                    : NULL;
 
         if (i + 1 == argc || option == NULL) {
-            fprintf(stderr,
-                    "usage: group-crash [--states N] [--seed N] [--btree-bytes N] "
-                    "[--replicas N] [--sample N] [--refills N] [--bulk N] [--everysec N]\n");
+            fprintf(stderr, "usage: group-crash [--states N] [--seed N] [--btree-bytes N] "
+                            "[--replicas N] [--sample N] [--refills N] [--bulk N] [--stream N] "
+                            "[--everysec N]\n");
             return 2;
         }
         *option = strtoull(argv[i + 1], NULL, 10);
@@ -561,6 +602,8 @@ int main(int argc, char **argv)
         cut_refills(&rand);
     if (bulk_cuts > 0)
         cut_bulk_changes(&rand, bulk_cuts);
+    if (stream_cuts > 0)
+        cut_change_stream(&rand, stream_cuts);
     for (uint64_t round = 0; goes_on(states); round++)
         run_round(&rand, round % ROUNDS_PER_REPLICA == 0, states);
     for (struct replica *p = replicas; p < replicas + replica_count; p++) {

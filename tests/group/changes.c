@@ -59,7 +59,7 @@ static void on_page(struct request *r)
 
     reader->compacted = replied(r, "-COMPACTED");
     if (reader->compacted && world.profile.settings.change_retention > 1u << 20 &&
-        !world.ran_short && world.era[COORDINATION_GROUP] == 1)
+        !world.ran_short && !world.has_lost_segment && world.era[COORDINATION_GROUP] == 1)
         world_fail("change stream: a revision is refused although it is retained");
     if (!replied(r, "*"))
         return;
@@ -147,8 +147,14 @@ static bool take_argument(const struct change *c, struct slice *tokens, struct d
 void changes_applied(const struct raft_entry *entry)
 {
     struct data_effect effect;
+    struct buf segment = {0};
 
     for (struct slice rest = entry->data; data_effects_next_logged(&rest, &effect) == 0;) {
+        if (effect.kind == DATA_EFFECT_SEGMENT) {
+            while (data_effects_assemble(entry->data, &effect, &segment, &(size_t){0}) != 0)
+                continue; /* it has run out of memory */
+            effect = (struct data_effect){DATA_EFFECT_PUT, {effect.row.key, buf_slice(&segment)}};
+        }
         if (effect.kind == DATA_EFFECT_PUT &&
             (data_is_extent(effect.row.key) || effect.row.key.data[0] == DATA_SPACE_PINS))
             note_string(effect.row);
@@ -158,6 +164,7 @@ void changes_applied(const struct raft_entry *entry)
         rows[row_count++] = (struct data_row){history_save(effect.row.key, slice_of(NULL, 0)),
                                               history_save(effect.row.value, slice_of(NULL, 0))};
     }
+    buf_free(&segment);
 }
 
 static int compare_rows(const void *a, const void *b)

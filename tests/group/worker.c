@@ -4,6 +4,7 @@
 #include "tests/group/world.h"
 
 #include "base/compress.h"
+#include "core/linearizable/data/data_change.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_fragment.h"
 #include "core/linearizable/group/group_msg.h"
@@ -349,12 +350,32 @@ static void copy_values(void *context, struct stored_value *value)
     copied = value;
 }
 
+/* Each replica has stubs for half of its whole segments. In some runs it has lost a few of those. */
+static uint64_t stub_hash(struct data_row row)
+{
+    return data_change_revision_of(row.key) == 0 || row.value.len == DATA_CHUNK
+               ? 0
+               : hash64_seed(row.key.data, row.key.len,
+                             (uint64_t)(world.running->node - world.nodes));
+}
+
+static bool is_lost(struct data_row row)
+{
+    bool lost = world.profile.coordination && world.seed % 8 == 5 && stub_hash(row) % 16 == 1;
+
+    world.has_lost_segment |= lost;
+    return lost;
+}
+
 /* Complete a move that has returned `rc`. A copy gets each value compressed that this shrinks. */
 static int end_move(int rc, struct data_row *row)
 {
     static uint8_t bytes[DATA_EXTENT];
     const size_t prefix = STORED_PLAIN_PREFIX;
 
+    if (rc == 0 && copied == NULL && stub_hash(*row) % 2 == 1)
+        row->value =
+            data_change_encode_stub((struct data_stub){.len = (uint32_t)row->value.len}, bytes);
     if (rc != 0 || copied == NULL)
         return omit_value(rc, &row->key, &row->value);
     const struct slice plain = row->value;
@@ -375,9 +396,11 @@ static int end_move(int rc, struct data_row *row)
 
 static int cold_get(void *context, struct slice key, struct slice *value)
 {
-    return group_pinned_index(key) == GROUP_PINNED_ROWS && misses()
-               ? -ERR_COLD
-               : omit_value(warm_disk.get(context, key, value), &key, value);
+    if (group_pinned_index(key) == GROUP_PINNED_ROWS && misses())
+        return -ERR_COLD;
+    int rc = omit_value(warm_disk.get(context, key, value), &key, value);
+
+    return rc == 0 && is_lost((struct data_row){key, *value}) ? -ERR_NOTFOUND : rc;
 }
 
 static int cold_seek(void *context, struct slice key, struct data_row *row)

@@ -100,6 +100,7 @@ struct page {
     int64_t shard;
     uint64_t revision; /* the page holds all changes up to this one */
     uint64_t end;      /* not 0: the page ends with this revision at the latest */
+    uint64_t lost;     /* not 0: the disk has lost the next segment, which ends here */
     uint64_t count;
     struct resp_out changes;
     struct buf extents; /* struct missing_extent */
@@ -257,9 +258,10 @@ static bool fill(struct page *p)
     bool room = true;
 
     while (room && p->revision < p->txn->state.revision &&
-           data_change_load(p->txn, p->revision, &segment))
+           data_change_load(p->txn, p->revision, &segment, &p->lost))
         room = data_txn_charge(p->txn, SEGMENT_COST) && add_segment(p, buf_slice(&segment));
     buf_free(&segment);
+    room &= p->lost == 0;
     /* The host has not stored the changes of the current log entry yet. */
     if (room && recent->start > 0 && !COORD_BUG(GROUP_CHANGES_SKIP_BATCH))
         room = data_txn_charge(p->txn, recent->start) &&
@@ -296,10 +298,8 @@ static bool parse_options(struct data_call *call, struct page *p)
     return false;
 }
 
-static bool is_retained(struct data_call *call, uint64_t revision)
+static bool is_retained(struct data_call *call, uint64_t revision, uint64_t floor)
 {
-    uint64_t floor = call->txn->state.changes_floor;
-
     if (!data_change_is_on(call->txn))
         return data_call_error(call, "ERR the change stream is off: set change_retention above 0");
     if (revision >= floor)
@@ -342,12 +342,17 @@ void data_cmd_changes(struct data_call *call)
     if (wait != NULL && wait->since > p.revision && wait->since <= call->txn->state.revision &&
         (p.end == 0 || wait->since < p.end))
         p.revision = wait->since;
-    if (!is_retained(call, p.revision))
+    if (!is_retained(call, p.revision, call->txn->state.changes_floor))
         return;
     resp_init(&p.changes);
     uint64_t start = p.revision;
     bool at_end = fill(&p);
 
+    if (!is_retained(call, start, p.lost)) {
+        resp_free(&p.changes);
+        buf_free(&p.extents);
+        return;
+    }
     /* A client that has waited cannot get so large a page. It asks again, and then needs no wait. */
     if (data_call_is_woken(call) &&
         resp_len(&p.changes) + PAGE_HEADER > data_reply_limit(call->txn)) {

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_extent.h"
 #include "core/linearizable/data/data_pin.h"
 #include "core/linearizable/data/data_script.h"
@@ -14,6 +15,8 @@
 #define SEGMENT_KEY_BYTES  13
 #define SEGMENT_PARTS_MAX  (1u << 16) /* more than one batch can have */
 #define SEGMENT_PARTS_READ 16         /* the length of a longer segment is found by a search */
+#define STUB_MARK          (1 << 2 | DATA_TOKEN_END)
+#define SHARED_BYTES_MIN   32 /* of a string; more than its step in a recipe takes */
 
 /* While a replica is short of space, the stream keeps this part of its retention, and at most so much. */
 #define SHORT_SHARE 64
@@ -337,13 +340,117 @@ int data_change_store(const struct data_keyspace *keyspace, struct slice segment
     return rc;
 }
 
-static uint64_t revision_of(struct slice key)
+int data_change_store_whole(const struct data_keyspace *keyspace, struct slice segment)
 {
-    return key.len == SEGMENT_KEY_BYTES ? __builtin_bswap64(load_le64(key.data + 1)) : 0;
+    struct data_row_key key;
+
+    return keyspace->put(keyspace->context, segment_key(&key, data_change_last(segment), 0),
+                         segment);
+}
+
+/* Find the string of a head row among the tokens up to its revision, and advance *tokens beyond it. An entry has its head rows in
+ * the order of their changes, so one pass over the tokens serves all of them. */
+static bool find_string(struct slice *tokens, struct data_row row, struct slice *string)
+{
+    struct data_token token;
+    struct data_head head;
+    struct slice name;
+
+    if (row.value.len < SHARED_BYTES_MIN || row.key.len <= DATA_TABLE_PREFIX ||
+        row.key.data[0] != DATA_SPACE_EPOCH ||
+        row.key.data[DATA_TABLE_PREFIX - 1] != DATA_TABLE_HEAD ||
+        data_row_decode_head(row.value, &head, &name, string) != 0 || head.type != DATA_STRING ||
+        string->len < SHARED_BYTES_MIN)
+        return false;
+    for (struct slice rest = *tokens; data_change_take(&rest, &token);) {
+        if (token.kind == DATA_TOKEN_CHANGE && token.revision > head.revision)
+            break;
+        *tokens = rest;
+        if (token.kind == DATA_TOKEN_STRING && slice_equal(token.bytes, *string))
+            return true;
+    }
+    return false;
+}
+
+static int add_step(struct buf *steps, struct slice literal, size_t skipped, size_t copied)
+{
+    uint8_t *start = buf_reserve(steps, literal.len + (size_t)3 * VARINT_MAX);
+
+    if (start == NULL)
+        return -ERR_NOMEM;
+    uint8_t *end = varint_store(varint_store(varint_store_string(start, literal), skipped), copied);
+
+    buf_filled(steps, (size_t)(end - start));
+    return 0;
+}
+
+int data_change_share(struct slice segment, struct buf *effects, size_t start)
+{
+    const uint8_t *source = buf_head(effects) + start, *taken = source, *written = segment.data;
+    struct slice rest = slice_of(source, buf_len(effects) - start), tokens = segment, string;
+    struct data_effect effect;
+    struct buf steps = {0};
+    int rc = 0;
+
+    for (struct slice next = rest; rc == 0; rest = next) {
+        ASSERT(data_effects_next_logged(&next, &effect) == 0);
+        if (effect.kind == DATA_EFFECT_PUT && effect.row.key.data[0] == DATA_SPACE_CHANGES)
+            break;
+        if (effect.kind != DATA_EFFECT_PUT || !find_string(&tokens, effect.row, &string))
+            continue;
+        string.data -= COORD_BUG(GROUP_CHANGES_SHARE_SHIFTED);
+        rc = add_step(&steps, slice_of(written, (size_t)(tokens.data - written) - string.len),
+                      (size_t)(string.data - taken), string.len);
+        written = tokens.data;
+        taken = string.data + string.len;
+    }
+    if (rc == 0)
+        rc = add_step(&steps, slice_of(written, segment.len - (size_t)(written - segment.data)), 0,
+                      0);
+    if (rc == 0) {
+        size_t source_len = (size_t)(rest.data - source);
+        uint8_t head[VARINT_MAX];
+        const struct slice recipe[] = {
+            slice_of(head, (size_t)(varint_store(head, source_len) - head)), buf_slice(&steps)};
+        struct data_row_key key;
+
+        ASSERT(effect.row.value.len == segment.len &&
+               effect.row.value.data + segment.len == rest.data + rest.len);
+        buf_truncate(effects, start + source_len);
+        rc = data_effects_add(effects, DATA_EFFECT_SEGMENT,
+                              segment_key(&key, data_change_last(segment), 0), recipe, 2, &effect);
+    }
+    buf_free(&steps);
+    return rc;
+}
+
+uint64_t data_change_revision_of(struct slice key)
+{
+    return key.len == SEGMENT_KEY_BYTES && key.data[0] == DATA_SPACE_CHANGES &&
+                   load_le32(key.data + 1 + 8) == 0
+               ? load_be64(key.data + 1)
+               : 0;
+}
+
+struct slice data_change_encode_stub(struct data_stub stub, uint8_t out[DATA_STUB_BYTES])
+{
+    out[0] = STUB_MARK;
+    store_le64(store_le32(out + 1, stub.len), stub.index);
+    return slice_of(out, DATA_STUB_BYTES);
+}
+
+bool data_change_decode_stub(struct data_row row, struct data_stub *out)
+{
+    if (row.value.len != DATA_STUB_BYTES || row.value.data[0] != STUB_MARK ||
+        data_change_revision_of(row.key) == 0)
+        return false;
+    *out = (struct data_stub){load_le32(row.value.data + 1), load_le64(row.value.data + 1 + 4)};
+    return true;
 }
 
 struct segment {
     uint64_t revision, parts, bytes;
+    bool is_stub;
 };
 
 /* Move the cursor to the last part of a segment, without reading the others. All of those are full. */
@@ -368,15 +475,17 @@ static bool pass_segment(struct data_txn *txn, struct data_row *row, struct segm
 {
     struct data_row_key space, key;
     struct slice prefix = data_row_space(&space, DATA_SPACE_CHANGES);
+    struct data_stub stub = {0};
     bool more = true;
 
-    *s = (struct segment){.revision = revision_of(row->key)};
+    *s = (struct segment){.revision = data_change_revision_of(row->key),
+                          .is_stub = data_change_decode_stub(*row, &stub)};
     for (; more && slice_equal(row->key, segment_key(&key, s->revision, s->parts)); s->parts++) {
         if (out == NULL && s->parts == SEGMENT_PARTS_READ && !seek_last_part(txn, prefix, row, s))
             return false;
         if (out != NULL && buf_append(out, row->value.data, row->value.len) != 0)
             data_txn_fail(txn, -ERR_NOMEM);
-        s->bytes += row->value.len;
+        s->bytes += s->is_stub ? stub.len : row->value.len;
         more = data_txn_next(txn, prefix, row);
     }
     if (s->bytes < 8 || s->revision > txn->state.revision)
@@ -384,7 +493,7 @@ static bool pass_segment(struct data_txn *txn, struct data_row *row, struct segm
     return more && txn->error == 0;
 }
 
-bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out)
+bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out, uint64_t *lost)
 {
     struct data_row_key space, from;
     struct data_row row;
@@ -395,6 +504,15 @@ bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out)
                        segment_key(&from, revision + 1, 0), &row))
         return false;
     pass_segment(txn, &row, &s, out);
+    if (s.is_stub) {
+        buf_clear(out);
+        if (!data_txn_get(txn, segment_key(&from, s.revision, 0), &row.value)) {
+            *lost = txn->error == 0 && !COORD_BUG(GROUP_CHANGES_SKIP_LOST) ? s.revision : 0;
+            return false;
+        }
+        if (buf_append(out, row.value.data, row.value.len) != 0)
+            data_txn_fail(txn, -ERR_NOMEM);
+    }
     if (txn->error == 0 && data_change_last(slice_of(buf_head(out), buf_len(out))) != s.revision)
         data_txn_fail(txn, -ERR_CORRUPT);
     return txn->error == 0;
@@ -440,7 +558,8 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
             break;
         state->changes_bytes -= bytes;
         txn->reclaimed_bytes += old[count].bytes;
-        rows += old[count].parts + data_pin_count(&pins) - pins_before;
+        rows +=
+            (old[count].bytes + DATA_CHUNK - 1) / DATA_CHUNK + data_pin_count(&pins) - pins_before;
     }
     for (size_t i = 0; i < count; i++) {
         for (uint64_t part = 0; part < old[i].parts; part++)

@@ -6,6 +6,9 @@
  *   row       key                          value
  *   segment   0x08 revision(8) part(4)     the next DATA_CHUNK bytes of whole transactions
  *
+ * From PROTOCOL_SHARED_VALUES on, part 0 may hold a whole segment of any length. A disk's cursor may show a *stub* in place of that
+ * value (group_disk.h): 0x07, with which no token begins, the segment's length(4), and its log entry's index(8), little-endian.
+ *
  * `revision` is that of the segment's last transaction. A segment is a sequence of tokens. Each begins with the
  * varint length << 2 | kind:
  *
@@ -155,8 +158,24 @@ static inline struct data_reference data_change_reference(const struct data_toke
 /* Decode the first token of *rest and advance *rest. False if there is none or it is malformed. */
 bool data_change_take(struct slice *rest, struct data_token *token);
 
-/* Replace the content of `out` by the first stored segment that ends after `revision`. False if there is none. */
-bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out);
+/* Replace the content of `out` by the first stored segment that ends after `revision`. False if there is none. If the disk has lost
+ * that segment, *lost also becomes its last revision. */
+bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out, uint64_t *lost);
+
+/* The `revision` in the key of a segment's first part. 0 for any other key. */
+uint64_t data_change_revision_of(struct slice key);
+
+#define DATA_STUB_BYTES 13
+
+struct data_stub {
+    uint32_t len;
+    uint64_t index;
+};
+
+struct slice data_change_encode_stub(struct data_stub stub, uint8_t out[DATA_STUB_BYTES]);
+
+/* False if the row is no stub. */
+bool data_change_decode_stub(struct data_row row, struct data_stub *out);
 
 /* The revision of the last transaction in a segment that is not empty. */
 static inline uint64_t data_change_last(struct slice segment)
@@ -168,6 +187,13 @@ static inline uint64_t data_change_last(struct slice segment)
  * keyspace's error. */
 int data_change_store(const struct data_keyspace *keyspace, struct slice segment, size_t *at,
                       size_t most);
+
+/* The same as one row. */
+int data_change_store_whole(const struct data_keyspace *keyspace, struct slice segment);
+
+/* For the host: `effects` has the records of a whole log entry from `start` on, and ends with the put of that row. Replace the put by a
+ * DATA_EFFECT_SEGMENT, which takes the segment's strings from the entry's head rows. 0 or -ERR_NOMEM. */
+int data_change_share(struct slice segment, struct buf *effects, size_t start);
 
 /* A background step, like data_reclaim_step(): delete the oldest segments beyond the retention. */
 bool data_change_trim(struct data_txn *txn, uint32_t most);

@@ -49,7 +49,7 @@ int data_effects_next_logged(struct slice *rest, struct data_effect *effect)
     const uint8_t *end = rest->data + rest->len;
     uint8_t kind = rest->data[0];
 
-    if (kind < DATA_EFFECT_PUT || kind > DATA_EFFECT_DELETE_SPAN)
+    if (kind < DATA_EFFECT_PUT || kind > DATA_EFFECT_SEGMENT)
         return -ERR_FORMAT;
     *effect = (struct data_effect){.kind = kind};
     const uint8_t *p = varint_load_string(rest->data + 1, end, &effect->row.key);
@@ -79,6 +79,32 @@ int data_effects_open_batch(const struct data_effect *effect, struct row_batch *
                : -ERR_FORMAT;
 }
 
+int data_effects_assemble(struct slice effects, const struct data_effect *segment, struct buf *out,
+                          size_t *len)
+{
+    const uint8_t *record = segment->row.key.data - varint_size(segment->row.key.len) - 1;
+    struct slice recipe = segment->row.value, literal, copied;
+    uint64_t source_len, skipped, taken;
+
+    ASSERT(record >= effects.data && *record == DATA_EFFECT_SEGMENT);
+    if (!varint_take(&recipe, &source_len) || source_len > (size_t)(record - effects.data))
+        return -ERR_FORMAT;
+    if (out != NULL)
+        buf_clear(out);
+    *len = 0;
+    for (struct slice source = slice_of(record - source_len, source_len); recipe.len > 0;) {
+        if (!varint_take_string(&recipe, &literal) || !varint_take(&recipe, &skipped) ||
+            !varint_take(&recipe, &taken) || !slice_take(&source, skipped, &copied) ||
+            !slice_take(&source, taken, &copied))
+            return -ERR_FORMAT;
+        *len += literal.len + copied.len;
+        if (out != NULL && (buf_append(out, literal.data, literal.len) != 0 ||
+                            buf_append(out, copied.data, copied.len) != 0))
+            return -ERR_NOMEM;
+    }
+    return *len > 0 ? 0 : -ERR_FORMAT;
+}
+
 int data_effects_expand(struct slice effects,
                         int (*each)(void *arg, const struct data_effect *effect), void *arg)
 {
@@ -88,9 +114,15 @@ int data_effects_expand(struct slice effects,
     struct buf plain = {0};
     int rc = 0;
 
-    while (rc == 0 && effects.len > 0 && (rc = data_effects_next_logged(&effects, &effect)) == 0) {
+    for (struct slice rest = effects;
+         rc == 0 && rest.len > 0 && (rc = data_effects_next_logged(&rest, &effect)) == 0;) {
         bool is_batch = effect.kind == DATA_EFFECT_BATCH;
 
+        if (effect.kind == DATA_EFFECT_SEGMENT) {
+            if ((rc = data_effects_assemble(effects, &effect, &plain, &(size_t){0})) != 0)
+                break;
+            effect = (struct data_effect){DATA_EFFECT_PUT, {effect.row.key, buf_slice(&plain)}};
+        }
         rc = is_batch ? data_effects_open_batch(&effect, &rows) : each(arg, &effect);
         while (is_batch && rc == 0 && row_batch_next(&rows, &put.row.key, &stored)) {
             rc = stored_value_expand(&stored, &plain, &put.row.value);

@@ -7,8 +7,13 @@
  *   delete   0x02  key length  key
  *   batch    0x03  key length  its first key  length  a row batch (base/row_batch.h), whose rows it puts
  *   span     0x04  key length  key  length  end     deletes all rows from the key up to, but without, the end
+ *   segment  0x05  key length  key  length  recipe      puts a row of the change stream, whose value the recipe makes
  *
- * The last two are *bulk effects*. Only a log has them, from PROTOCOL_ROW_BATCHES and PROTOCOL_SPAN_DELETES on.
+ * A batch and a span are *bulk effects*. Only a log has the last three, from PROTOCOL_ROW_BATCHES, PROTOCOL_SPAN_DELETES and
+ * PROTOCOL_SHARED_VALUES on.
+ *
+ * A recipe takes bytes from its *source*: the records before it in the same entry. It begins with their length. Each of its steps is
+ * a length and so many literal bytes, a number of bytes to skip in the source, and a number to copy from there.
  *
  * Every record is absolute: counts and revisions arrive as whole rows. Replay reads no state.
  * Replaying the log from any earlier entry onto a half-written state gives the same rows. */
@@ -24,7 +29,8 @@ enum data_effect_kind {
     DATA_EFFECT_PUT = 1,
     DATA_EFFECT_DELETE,
     DATA_EFFECT_BATCH,
-    DATA_EFFECT_DELETE_SPAN
+    DATA_EFFECT_DELETE_SPAN,
+    DATA_EFFECT_SEGMENT
 };
 
 struct data_effect {
@@ -38,21 +44,26 @@ int data_effects_add(struct buf *effects, enum data_effect_kind kind, struct sli
                      const struct slice *parts, size_t count, struct data_effect *added);
 
 /* Decode the first record of *rest and advance *rest. The slices of *effect point into the input.
- * 0, -ERR_NOTFOUND at the end, or -ERR_FORMAT. Safe on untrusted input. A bulk effect counts as malformed. */
+ * 0, -ERR_NOTFOUND at the end, or -ERR_FORMAT. Safe on untrusted input. Only puts and deletes are well-formed. */
 int data_effects_next(struct slice *rest, struct data_effect *effect);
 
-/* The same for the effects of a transaction or of a log entry, which may be bulk effects. */
+/* The same for the effects of a transaction or of a log entry, which may be of any kind. */
 int data_effects_next_logged(struct slice *rest, struct data_effect *effect);
 
 static inline bool data_effect_is_bulk(const struct data_effect *effect)
 {
-    return effect->kind >= DATA_EFFECT_BATCH;
+    return effect->kind == DATA_EFFECT_BATCH || effect->kind == DATA_EFFECT_DELETE_SPAN;
 }
 
 /* Verify the rows of a DATA_EFFECT_BATCH, as row_batch_open() does. 0 or -ERR_FORMAT. */
 int data_effects_open_batch(const struct data_effect *effect, struct row_batch *rows);
 
-/* Call `each` for all logged effects, but for a batch's puts in place of the batch. Returns its first error, -ERR_FORMAT or
+/* Follow the recipe of a DATA_EFFECT_SEGMENT that lies among `effects`. The value has *len bytes, and replaces the content of `out`
+ * unless that is NULL. 0, -ERR_FORMAT or -ERR_NOMEM. */
+int data_effects_assemble(struct slice effects, const struct data_effect *segment, struct buf *out,
+                          size_t *len);
+
+/* Call `each` for all logged effects, but for the puts of a batch or a segment in its place. Returns its first error, -ERR_FORMAT or
  * -ERR_NOMEM. */
 int data_effects_expand(struct slice effects,
                         int (*each)(void *arg, const struct data_effect *effect), void *arg);

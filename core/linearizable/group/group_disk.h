@@ -76,7 +76,10 @@ struct group_disk {
 
     /* The applied rows, with the meanings of core/linearizable/data/data_keyspace.h. A returned slice, and the cursor,
      * are valid until the next callback of this disk. A value also ends with a read from any other disk.
-     * -ERR_COLD: see `defer` in group_set.h. */
+     * -ERR_COLD: see `defer` in group_set.h.
+     *
+     * The cursor may show a stub (core/linearizable/data/data_change.h) for the row of a DATA_EFFECT_SEGMENT. get() returns the
+     * segment itself, or -ERR_NOTFOUND if the disk has lost it. Its -ERR_COLD may then come without a missing page. */
     int (*get)(void *context, struct slice key, struct slice *value);
     int (*seek)(void *context, struct slice key, struct data_row *row);
     int (*next)(void *context, struct data_row *row);

@@ -409,7 +409,11 @@ static int fetch_pages(void *context, uint64_t token, bool optional)
     read_pool_stats(h->w->read_pool, &pool);
     if (optional && pool.pending > LIMIT_COLD_QUEUE / 2)
         return -ERR_BUSY;
-    return read_pool_fetch(h->w->read_pool, on_fetched, h, token) == 0 ? 0 : await_pool(h, token);
+    /* No page is missing while the store loads a segment of the change stream from its log. */
+    return residency_thread.miss_count > 0 &&
+                   read_pool_fetch(h->w->read_pool, on_fetched, h, token) == 0
+               ? 0
+               : await_pool(h, token);
 }
 
 static bool wants_messages(void *context, uint8_t kind)

@@ -2,8 +2,6 @@
  * cannot be finished has no effect. */
 #include "core/linearizable/group/leader/group_batch.h"
 
-#include "core/linearizable/data/data_change.h"
-
 #include <stdlib.h>
 
 /* A batch ends after this many row accesses, so that the worker's other work goes on. */
@@ -746,8 +744,7 @@ static void store_changes(struct machine *m)
 
     ASSERT(m->changes_stored <= changes.len);
     if (b->error == 0 && changes.len > 0)
-        b->error = data_change_store(&b->keyspace, changes, &m->changes_stored,
-                                     2 * (size_t)b->set->options.slice_bytes);
+        b->error = group_propose_store_changes(b, &m->changes_stored);
     if (b->error == 0 && m->changes_stored < changes.len)
         return;
     if (b->error == 0 && buf_len(&b->lead->messages) > 0)

@@ -33,7 +33,8 @@ struct group_batch {
     uint64_t first_index;          /* after the last entry at its start */
     bool clean;                    /* those were all committed, and its requests have only read */
     bool has_early_tickets;
-    bool needs_sync; /* also in an everysec database */
+    bool has_whole_segment; /* lead->changes are one row */
+    bool needs_sync;        /* also in an everysec database */
     bool reads_only; /* writes are throttled, so it only speculates on reads, and logs nothing */
     int error;
 
@@ -171,6 +172,8 @@ struct group_proposal {
     bool has_fragments;        /* the first fragment is in the log */
     struct raft_ticket ticket; /* for the replies, once all is logged */
 };
+/* Put the next rows for lead->changes, of which *stored bytes have theirs. Returns as data_change_store() does. */
+int group_propose_store_changes(struct group_batch *b, size_t *stored);
 void group_propose_begin(struct group_batch *b, struct group_proposal *p);
 /* Log the batch or its next fragment. Returns true if a fragment is left. A failure is the batch's error. */
 bool group_propose_next(struct group_batch *b, struct group_proposal *p);

@@ -1,7 +1,9 @@
 /* A batch becomes at most one log entry, or several fragments if it is large (group_fragment.h). */
 #include "core/linearizable/group/leader/group_batch.h"
 
+#include "core/linearizable/data/data_change.h"
 #include "core/linearizable/group/group_fragment.h"
+#include "core/protocol.h"
 
 /* Rule 1 of group_everysec.h. The recovery after a power cut must find no split half undone, so a shard syncs until it is open.
  * A sole voter that waits for others syncs too, or the power cut of one node would lose writes. */
@@ -20,12 +22,34 @@ static bool skips_sync(struct group_batch *b)
 }
 
 /* The last request of an ordinary batch takes it a little beyond batch_bytes, which is one slice too. */
+static bool is_sliced(const struct group_batch *b)
+{
+    return b->logged > (size_t)b->set->options.slice_bytes * 5 / 4;
+}
+
+/* On a disk that fills, only rows of one page can reuse any free page. */
+static bool shares_values(const struct group_batch *b)
+{
+    return buf_len(&b->lead->changes) > 0 && !is_sliced(b) && b->lead->data.space == SPACE_AMPLE &&
+           ring_protocol(b->set->view) >= PROTOCOL_SHARED_VALUES;
+}
+
+int group_propose_store_changes(struct group_batch *b, size_t *stored)
+{
+    struct slice changes = group_bytes(&b->lead->changes);
+
+    if (*stored > 0 || !shares_values(b))
+        return data_change_store(&b->keyspace, changes, stored,
+                                 2 * (size_t)b->set->options.slice_bytes);
+    *stored = changes.len;
+    b->has_whole_segment = true;
+    return data_change_store_whole(&b->keyspace, changes);
+}
+
 void group_propose_begin(struct group_batch *b, struct group_proposal *p)
 {
-    size_t slice = b->set->options.slice_bytes;
-
     ASSERT(b->error == 0 && buf_len(&b->lead->run) == 0);
-    *p = (struct group_proposal){.logged_to = b->start, .sliced = b->logged > slice + slice / 4};
+    *p = (struct group_proposal){.logged_to = b->start, .sliced = is_sliced(b)};
     if (p->sliced)
         group_buffer_reset(&b->lead->effects); /* freeing megabytes is a turn's work too */
 }
@@ -56,6 +80,9 @@ static int propose_changes(struct group_batch *b, struct group_proposal *p)
     bool last = is_logged(b, p);
 
     ASSERT(rc != 0 || last || p->sliced);
+    ASSERT(!b->has_whole_segment || !p->sliced);
+    if (rc == 0 && b->has_whole_segment)
+        rc = data_change_share(group_bytes(&b->lead->changes), data, 1);
     if (rc != 0 || buf_len(data) == 1)
         return rc;
     uint8_t flag = skips_sync(b) ? GROUP_FRAGMENT_SKIPS_SYNC : 0;

@@ -1,0 +1,80 @@
+#!/usr/bin/env python3
+"""A busy database leaves its change stream in the log. Every later leader must still serve all of it."""
+import random
+
+from lib import TRANSIENT, Cluster, Error, case, equal, eventually, finish
+from lib_failover import NODES, OPTIONS, connect, counter, healthy_leader, others
+
+COUNT = 6000  # of writes that the stream retains
+NOISE = random.Random(1).randbytes(1 << 16)
+
+cluster = Cluster(nodes=3, workers=1, options=[*OPTIONS, "segment_size=8mb", "flush_age=100ms", "change_retention=8mb"])
+
+
+def value(i: int) -> bytes:
+    return NOISE[i:i + 1000]
+
+
+def write() -> int:
+    """Returns the revision before the writes. It repeats all of them if an election makes one fail."""
+    def attempt() -> list[int]:
+        with connect(cluster, healthy_leader(cluster)) as r:
+            replies = r.pipeline([("CW.REVISION",), *(("SET", i % 4000, value(i)) for i in range(COUNT))], 50)
+        errors = [str(reply) for reply in replies if isinstance(reply, Error)]
+        equal([error for error in errors if not error.startswith(TRANSIENT)], [])
+        return [] if errors else replies[:1]
+
+    return int(eventually("the writes succeed", attempt)[0])
+
+
+def expect_stream(k: int, revision: int, *options: object) -> None:
+    changes: list[list[object]] = []
+    while len(changes) < COUNT:
+        revision, page = cluster.retry(k, 1, "CW.CHANGES", revision, *options)
+        assert page, f"the stream ends after {len(changes)} changes"
+        changes += page
+    assert [change[1:] for change in changes] == [[b"%d" % (i % 4000), b"set", value(i)] for i in range(COUNT)]
+
+
+def restart(*nodes: int) -> None:
+    for verb in "kill", "start":
+        for k in nodes:
+            cluster.run(verb, k)
+
+
+for _ in range(3):
+    write()
+
+
+@case
+def a_new_leader_serves_the_stream_from_its_log() -> None:
+    start = write()
+    leader = healthy_leader(cluster)
+    cluster.run("kill", leader)
+    expect_stream(others(leader)[0], start, "BLOCK", 0)
+    cluster.run("start", leader)
+
+
+@case
+def the_stream_survives_a_kill_of_all_nodes() -> None:
+    restart(*NODES)
+    start = write()
+    restart(*NODES)
+    expect_stream(healthy_leader(cluster), start, "SHARD", 0)
+
+
+@case
+def the_receivers_of_snapshots_serve_the_stream() -> None:
+    restart(*NODES)
+    start = write()
+    source = healthy_leader(cluster)
+    for k in others(source):
+        for verb in "kill", "wipe", "start":
+            cluster.run(verb, k)
+        healthy_leader(cluster)
+        assert counter(cluster, k, "group_snapshots") > 0
+    cluster.run("kill", source)
+    expect_stream(others(source)[0], start, "COUNT", 100)
+
+
+finish()
