@@ -354,6 +354,8 @@ static int recover(struct disk_replica *r, struct findings *f)
     /* After a crash, the tree may be sound where it is read next and damaged elsewhere. */
     f->state.rows_damaged |= r->damaged && has_marker(r, "suspect");
     join_log_and_rows(r, f);
+    r->lost_log.last_index = f->log_damaged ? f->state.last_index : 0;
+    r->lost_log.era = f->state.vote.era;
     err = store_state(r, f);
     if (err != 0)
         return err;

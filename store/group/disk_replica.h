@@ -112,6 +112,9 @@ struct disk_replica {
 
     uint64_t stubbed_us;     /* when it last made a stub */
     uint64_t plain_until_us; /* until then it makes none, and replaces those that it has */
+    struct {
+        uint64_t last_index, era;
+    } lost_log; /* as it was opened; the index is 0 unless its log was damaged then */
 
     /* The file system, as the probe job last saw it. That job also syncs the control file. */
     struct disk_measurement {

@@ -5,7 +5,8 @@
  * *restores* them: it reads the entries again, and puts the segments in place of their stubs. No other replica learns of either.
  *
  * Each flush stores the first entry that a stub of the file may name, and the log goes only up to there. So after a crash each
- * segment is in the file or in the log. One whose log is damaged is lost, but its stub stays, so that readers notice. */
+ * segment is in the file or in the log. If that log is damaged, the rows count as damaged, and another replica refills them.
+ * A sole voter keeps the stubs instead, so that readers notice the loss. */
 #include "store/group/disk_replica.h"
 
 #include "base/check.h"
@@ -120,6 +121,26 @@ static int restore(struct disk_replica *r, uint64_t index, uint64_t floor, size_
     return 0;
 }
 
+/* Has damage taken entries that stubs still name? */
+static bool has_lost_segments(const struct disk_replica *r)
+{
+    uint64_t first = r->rows->stubs.first;
+
+    return first != 0 && first <= r->rows->stubs.last && first <= r->log.state.base.point.index &&
+           first <= disk_max(r->log.unreadable, r->lost_log.last_index);
+}
+
+/* A replica that has started on a damaged log may be the last one. Only a new entry of its era proves that the group has survived. */
+static bool can_be_refilled(const struct disk_replica *r)
+{
+    const struct raft_base *applied = &r->rows->applied;
+
+    return raft_config_voters(&applied->config) > 1 &&
+           (r->rows->stubs.first > r->lost_log.last_index ||
+            (applied->point.index > r->lost_log.last_index &&
+             applied->config.era == r->lost_log.era));
+}
+
 int disk_stubs_get(struct disk_replica *r, struct slice key, struct slice *value)
 {
     struct data_stub stub;
@@ -127,6 +148,8 @@ int disk_stubs_get(struct disk_replica *r, struct slice key, struct slice *value
 
     if (err != 0 || !data_change_decode_stub((struct data_row){key, *value}, &stub))
         return err;
+    if (stub.index <= r->log.state.base.point.index && has_lost_segments(r) && can_be_refilled(r))
+        return -ERR_CORRUPT;
     if (stub.index <= r->log.state.base.point.index || stub.index > r->rows->applied.point.index)
         return -ERR_NOTFOUND;
     /* The reader will want the next ones too. */
@@ -141,11 +164,9 @@ int disk_stubs_get(struct disk_replica *r, struct slice key, struct slice *value
                : err;
 }
 
-/* Pass the entries whose stubs the leader has deleted, and those that the log has lost. */
-static void skip_entries(struct disk_replica *r, uint64_t floor)
+/* Pass the entries whose stubs the leader has deleted. */
+static void skip_entries(struct disk_stubs *s, uint64_t floor)
 {
-    struct disk_stubs *s = &r->rows->stubs;
-
     for (; buf_len(&s->marks) > 0; buf_consume(&s->marks, sizeof(struct disk_stub_mark))) {
         const struct disk_stub_mark *mark = DISK_ARRAY(&s->marks, struct disk_stub_mark);
 
@@ -153,7 +174,6 @@ static void skip_entries(struct disk_replica *r, uint64_t floor)
             break;
         s->first = disk_max(s->first, mark->index + 1);
     }
-    s->first = disk_max(s->first, r->log.state.base.point.index + 1);
 }
 
 static bool keeps_too_much(const struct disk_replica *r, uint64_t stream_bytes)
@@ -170,7 +190,14 @@ static uint64_t restore_some(struct disk_replica *r, uint64_t now_us)
     const struct data_state state = state_of(r);
     uint64_t quiet_us = r->stubbed_us + QUIET_US;
 
-    skip_entries(r, state.changes_floor);
+    skip_entries(s, state.changes_floor);
+    if (has_lost_segments(r) && can_be_refilled(r)) {
+        r->rows->error = -ERR_CORRUPT;
+        return now_us;
+    }
+    if (has_lost_segments(r) && r->rows->applied.point.index <= r->lost_log.last_index)
+        return DISK_NEVER;
+    s->first = disk_max(s->first, r->log.state.base.point.index + 1);
     if (s->first > s->last || !has_room(r))
         return DISK_NEVER;
     if (keeps_too_much(r, state.changes_bytes))

@@ -1,14 +1,17 @@
 #!/usr/bin/env python3
 """A busy database leaves its change stream in the log. Every later leader must still serve all of it."""
 import random
+import shutil
+from pathlib import Path
 
-from lib import TRANSIENT, Cluster, Error, case, equal, eventually, finish
+from lib import TRANSIENT, Cluster, Error, case, equal, eventually, finish, skip
 from lib_failover import NODES, OPTIONS, connect, counter, healthy_leader, others
 
-COUNT = 6000  # of writes that the stream retains
+COUNT = 6000  # of SETs in one write()
+WRITES_RETAINED = 3  # they fill more than one segment of the log
 NOISE = random.Random(1).randbytes(1 << 16)
 
-cluster = Cluster(nodes=3, workers=1, options=[*OPTIONS, "segment_size=8mb", "flush_age=100ms", "change_retention=8mb"])
+cluster = Cluster(nodes=3, workers=1, options=[*OPTIONS, "segment_size=8mb", "flush_age=100ms", "change_retention=18mb"])
 
 
 def value(i: int) -> bytes:
@@ -42,7 +45,7 @@ def restart(*nodes: int) -> None:
             cluster.run(verb, k)
 
 
-for _ in range(3):
+for _ in range(WRITES_RETAINED + 1):
     write()
 
 
@@ -77,4 +80,38 @@ def the_receivers_of_snapshots_serve_the_stream() -> None:
     expect_stream(others(source)[0], start, "COUNT", 100)
 
 
+def cut_holes(segments: list[Path]) -> None:
+    for segment in segments[:-1]:
+        with segment.open("r+b") as file:
+            for offset in range(1 << 19, segment.stat().st_size, 1 << 19):
+                file.seek(offset)
+                file.write(bytes(100))
+
+
+def delete_old(segments: list[Path]) -> None:
+    for segment in segments[:-1]:
+        segment.unlink()
+
+
+def a_replica_whose_log_is_damaged_gets_the_stream_from_another() -> None:
+    for damage in cut_holes, delete_old:
+        restart(*NODES)
+        for _ in range(WRITES_RETAINED):
+            start = write()
+        source = healthy_leader(cluster)
+        k = others(source)[0]
+        cluster.run("kill", k)
+        damage(sorted(Path(cluster.data_dir(k)).glob("groups/1/*.log")))
+        cluster.run("start", k)
+        eventually("the replica gets a snapshot", lambda: counter(cluster, k, "group_snapshots") > 0)
+        source = healthy_leader(cluster)
+        cluster.run("kill", source)
+        expect_stream(others(source)[0], start, "COUNT", 100)
+        cluster.run("start", source)
+
+
+if shutil.disk_usage(cluster.data_dir(1)).free < 2 << 30:
+    skip("a replica whose log is damaged", "with under 2 GiB free, the stream may not stay in the log")
+else:
+    case(a_replica_whose_log_is_damaged_gets_the_stream_from_another)
 finish()
