@@ -2,12 +2,13 @@
 #include "store/buffer/wbuf_pool.h"
 
 #include "base/check.h"
+#include "base/huge_page.h"
 
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
 
-enum { SLAB = 2 << 20, PER_SLAB = SLAB / WBUF_CHUNK, WORD = 64, TRIMMED = 4 };
+enum { SLAB = HUGE_PAGE, PER_SLAB = SLAB / WBUF_CHUNK, WORD = 64, TRIMMED = 4 };
 
 /* In place of the slab's first chunk. */
 struct wbuf_slab {
@@ -44,10 +45,9 @@ static struct wbuf_slab *pool_grow(struct wbuf_pool *pool)
 
     if (pool_reserve(pool) != 0)
         return NULL;
-    slab = aligned_alloc(SLAB, SLAB);
+    slab = huge_page_new();
     if (slab == NULL)
         return NULL;
-    madvise(slab, SLAB, MADV_HUGEPAGE); /* where there are none, small ones do */
     *slab = (struct wbuf_slab){.fresh = 1, .index = pool->slab_count};
     pool->slabs[pool->slab_count] = slab;
     pool->room[pool->slab_count / WORD] |= 1ull << pool->slab_count % WORD;

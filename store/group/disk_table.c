@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "base/huge_page.h"
 #include "base/number.h"
 #include "base/prefetch.h"
 #include "base/varint.h"
@@ -17,7 +18,6 @@ enum {
     ARENA_MIN = 2048,
     ARENA_MAX = 1 << 20, /* unless one reservation needs more */
     POPULATED_FROM = 64 << 10,
-    HUGE_PAGE = 2 << 20,
     HUGE_FROM = 4 * HUGE_PAGE, /* bytes of a table */
     PREFETCH_BYTES = 256,      /* of a node, whose first value follows its key */
     LONG_ROW_BYTES = DATA_CHUNK * 5 / 4,
@@ -204,19 +204,14 @@ void disk_table_plan(const struct data_effect *effect, uint64_t hash, struct dis
     room->in_shard[shard_number(hash)]++;
 }
 
-/* Lookups in a large table would otherwise miss the TLB as often as the cache. */
 static struct disk_arena *new_huge_arena(struct disk_table *t)
 {
     struct disk_arena *arena = t->spares;
 
-    if (arena != NULL) {
-        t->spares = arena->older;
-        t->spare_bytes -= HUGE_PAGE;
-        return arena;
-    }
-    arena = aligned_alloc(HUGE_PAGE, HUGE_PAGE);
-    if (arena != NULL)
-        madvise(arena, HUGE_PAGE, MADV_HUGEPAGE); /* small pages do where there are none */
+    if (arena == NULL)
+        return huge_page_new();
+    t->spares = arena->older;
+    t->spare_bytes -= HUGE_PAGE;
     return arena;
 }
 

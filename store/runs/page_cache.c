@@ -1,11 +1,13 @@
 /* Where the pages of runs lie. See page_cache.h. */
 #include "store/runs/page_cache.h"
 
+#include "base/huge_page.h"
+
 #include <pthread.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 
-enum { LINE_PAGES = 12, WAYS = 2, HUGE_PAGE = 2 << 20, HUGE_FROM_LINES = 8192 };
+enum { LINE_PAGES = 12, WAYS = 2, HUGE_FROM_LINES = 8192 };
 
 /* Consecutive ids share one of the CPU's cache lines. */
 struct line {

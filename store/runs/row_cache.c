@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/huge_page.h"
 #include "base/number.h"
 #include "base/prefetch.h"
 #include "store/runs/runs_view.h"
@@ -18,7 +19,6 @@ enum {
     PLACE_BITS = 44,
     ENTRY_SHARE = 16, /* of the ring, at most */
     PREFETCH_BYTES = 4 * PREFETCH_LINE,
-    HUGE_PAGE = 2 << 20,
     SMALL_PAGES_BYTES = 256 << 10,
     FIRST_BUCKETS = 256,
     BUCKET_ENTRIES = 2, /* the index gains a bucket for so many new entries */
