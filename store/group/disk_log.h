@@ -130,6 +130,7 @@ struct disk_log {
     } spares[DISK_SPARES];
     uint64_t spare_made_us;
     uint64_t small_sync_bytes, large_sync_bytes; /* since then */
+    uint64_t rested_at;                          /* `end` when the log was opened, or last rested */
 
     /* The jobs, each with its input and output. */
     struct {

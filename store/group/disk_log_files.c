@@ -20,6 +20,7 @@
 enum {
     GROWTH = 8, /* from one segment to the next */
     OVERSIZED_MIN = 4 << 20,
+    BURST_SPARE_MIN = 1 << 20,
     LARGE_SYNC = 128 << 10,
     RECYCLED_MOST = 64, /* segments that wait to become spares */
     BUSY_US = 3000000,
@@ -428,6 +429,15 @@ static bool will_recycle_oldest(const struct disk_log *l, uint64_t now_us,
            disk_log_file_bytes(l) < space_available(space, SPACE_FOR_SEGMENT);
 }
 
+/* A short burst of writes should not pay for a whole segment of zeros, which the next rest may delete unused. */
+static void limit_zeros(struct disk_log *l)
+{
+    uint64_t burst = (l->end - l->rested_at) / FILE_PAGE * FILE_PAGE;
+
+    if (l->upkeep.segment == 0 && l->upkeep.fills && l->has_ample_space)
+        l->upkeep.bytes = min_u64(l->upkeep.bytes, max_u64(burst, BURST_SPARE_MIN));
+}
+
 uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct space *space,
                           bool resting)
 {
@@ -437,6 +447,7 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct spac
     if (l->error != 0)
         return due_us;
     l->has_ample_space = space->level == SPACE_AMPLE;
+    l->rested_at = resting ? l->end : l->rested_at;
     if (now_us < l->retry_us)
         due_us = l->retry_us;
     else
@@ -454,6 +465,7 @@ uint64_t disk_log_advance(struct disk_log *l, uint64_t now_us, const struct spac
         l->spare_made_us = now_us;
         l->upkeep.fills = l->small_sync_bytes >= l->large_sync_bytes;
         l->small_sync_bytes = l->large_sync_bytes = 0;
+        limit_zeros(l);
     }
     l->upkeep.job.run = run_upkeep;
     l->upkeep.job.done = end_upkeep;

@@ -291,6 +291,7 @@ int disk_log_resume(struct disk_log *l, const struct disk_control *control)
     if (l->sync.control_fd < 0)
         return err_from_errno(errno);
     *written = *control;
+    l->rested_at = l->end;
     l->has_keys = l->synced_has_keys = control->has_keys;
     int err = file_identity(l->sync.control_fd, "", &written->inode, &written->birth_ns);
 
