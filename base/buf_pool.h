@@ -7,7 +7,7 @@
 
 /* The capacities that the pool keeps. */
 #define BUF_POOL_BLOCK_MIN ((size_t)512 << 10)
-#define BUF_POOL_BLOCK_MAX ((size_t)10 << 20)
+#define BUF_POOL_BLOCK_MAX ((size_t)16 << 20)
 
 #define BUF_POOL_APPEND_MIN 4096
 

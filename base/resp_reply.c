@@ -2,6 +2,7 @@
 #include "base/resp_reply.h"
 #include "base/log.h"
 
+#include "base/buf_pool.h"
 #include "base/number.h"
 
 #include <stdarg.h>
@@ -22,7 +23,7 @@ static void drop_first_chunk(struct resp_out *out)
 
     out->first = chunk->next;
     out->sealed -= buf_len(&chunk->buf);
-    buf_free(&chunk->buf);
+    buf_pool_put(&chunk->buf);
     free(chunk);
 }
 
@@ -37,7 +38,7 @@ void resp_free(struct resp_out *out)
 {
     while (out->first != NULL)
         drop_first_chunk(out);
-    buf_free(&out->buf);
+    buf_pool_put(&out->buf);
 }
 
 static void link_chunks(struct resp_out *out, struct resp_chunk *first, struct resp_chunk *last,
@@ -105,14 +106,20 @@ void resp_read(struct resp_out *out, uint8_t *to, size_t len)
     }
 }
 
+static uint8_t *grow(struct resp_out *out, size_t len)
+{
+    buf_pool_take(&out->buf, len);
+    uint8_t *p = buf_reserve(&out->buf, len);
+
+    out->failed |= p == NULL;
+    return p;
+}
+
 static uint8_t *reserve(struct resp_out *out, size_t len)
 {
     struct buf *b = &out->buf;
-    uint8_t *p = b->capacity - b->end >= len ? b->data + b->end : buf_reserve(b, len);
 
-    if (p == NULL)
-        out->failed = true;
-    return p;
+    return b->capacity - b->end >= len ? b->data + b->end : grow(out, len);
 }
 
 void resp_raw(struct resp_out *out, const void *data, size_t len)

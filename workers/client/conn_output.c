@@ -2,6 +2,7 @@
  * whoever does not read them. */
 #include "workers/client/conn_impl.h"
 
+#include "base/buf_pool.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
@@ -432,8 +433,8 @@ static bool expects_more(const struct conn *conn)
         return false;
     if (conn->stall == CONN_OUTPUT)
         return conn->in_flight > 0 || !conn_output_high(conn);
-    return (conn->stall == CONN_RUNS || (conn->stall == CONN_ORDER && conn->steps.running)) &&
-           conn->in_flight > 0 && !conn->streams;
+    return (conn->steps.running || (conn->stall == CONN_RUNS && conn->in_flight > 0)) &&
+           !conn->streams;
 }
 
 static void coalesce_due(void *arg)
@@ -501,6 +502,6 @@ bool conn_send(struct conn *conn)
     }
     conn->blocked = resp_len(out) > 0;
     conn_watch_output(conn, conn->blocked);
-    buf_shrink(&out->buf, CONN_BUFFER_KEEP);
+    buf_pool_shrink(&out->buf, CONN_BUFFER_KEEP);
     return true;
 }
