@@ -78,6 +78,7 @@ def the_receivers_of_snapshots_serve_the_stream() -> None:
         assert counter(cluster, k, "group_snapshots") > 0
     cluster.run("kill", source)
     expect_stream(others(source)[0], start, "COUNT", 100)
+    cluster.run("start", source)
 
 
 def cut_holes(segments: list[Path]) -> None:
