@@ -116,6 +116,7 @@ uint64_t collection_scan(struct collection *c, uint64_t cursor, uint64_t count,
         return scan_unindexed(c, cursor, count, batch);
     if (cursor >= DATA_SCAN_END)
         return 0;
+    data_txn_expect(c->txn, min_u64(count, collection_size(c)));
     data_lookahead_begin(c->txn, &scan.lookahead, probe_index);
     uint64_t next = 0;
 

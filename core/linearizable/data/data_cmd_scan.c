@@ -219,6 +219,7 @@ static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *
     uint64_t count = (uint64_t)filter->options.count, seen = 0;
     struct iterator it;
 
+    data_txn_expect(txn, min_u64(count, txn->state.keys));
     txn->stops_left =
         (uint32_t)((PAGE_DELETED_ROWS + KEY_DELETED_ROWS * min_u64(count, UINT32_MAX)) /
                    DATA_DELETED_ROWS);

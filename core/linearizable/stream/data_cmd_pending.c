@@ -152,6 +152,9 @@ static void reply_details(struct data_call *call, struct stream_group *group,
     bool more = (consumer == NULL || stream_consumer_find(group, *query->consumer, consumer)) &&
                 stream_pending_seek(group, consumer, query->start, &pending);
 
+    if (more && query->count > 0)
+        data_txn_expect(call->txn, min_u64((uint64_t)query->count,
+                                           consumer != NULL ? consumer->pending : group->pending));
     listing_init(&listing, call);
     for (; more && (int64_t)listing.count < query->count &&
            stream_id_compare(pending.id, query->end) <= 0;
@@ -334,6 +337,7 @@ void data_cmd_xautoclaim(struct data_call *call)
 
     if (!parse_xautoclaim(&c, &start, &count) || !open_group(call, &s, &c.group))
         return;
+    data_txn_expect(call->txn, min_u64((uint64_t)count, c.group.pending));
     listing_init(&c.claimed, call);
     listing_init(&dropped, call);
     bool more = stream_pending_seek(&c.group, NULL, start, &pending);

@@ -53,6 +53,7 @@ static void reply_pending(struct resp_out *reply, struct stream_group *group,
 
     reply_number(reply, "pel-count", count);
     count = count < most ? count : most;
+    data_txn_expect(group->stream->txn, count);
     resp_text(reply, "pending");
     resp_array(reply, count);
     for (uint64_t i = 0; i < count; i++) {

@@ -1,4 +1,5 @@
 /* XREAD and XREADGROUP. Pure. */
+#include "base/number.h"
 #include "core/linearizable/stream/stream_group.h"
 
 struct xread {
@@ -236,7 +237,8 @@ static void deliver_history(struct xread *x, struct stream_group *group, struct 
     entries.protocol = x->served.protocol;
     /* As in Redis, the history does not make a consumer active. */
     stream_consumer_note_attempt(group, name);
-    stream_consumer_find(group, name, &consumer);
+    if (stream_consumer_find(group, name, &consumer))
+        data_txn_expect(x->call->txn, min_u64(x->most, consumer.pending));
     struct stream_pending_loop loop = {
         .group = group, .consumer = &consumer, .at = &pending.id, .count = x->most};
 

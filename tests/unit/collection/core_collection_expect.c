@@ -15,7 +15,10 @@ static void fill(void)
         run("ZADD z %u m%u", i, i);
         run("HSET h m%u v", i);
         run("XADD x * f v");
+        run("SET k%u v", i);
     }
+    run("XGROUP CREATE x g 0");
+    run("XREADGROUP GROUP g c STREAMS x >");
     run("SETRANGE b 2000000 x");
 }
 
@@ -52,6 +55,16 @@ static void a_long_command_stops_before_its_work(void **state)
                                         "ZPOPMIN z 2000",
                                         "ZUNIONSTORE d 1 z",
                                         "XRANGE x - +",
+                                        "XPENDING x g - + 2000",
+                                        "XPENDING x g - + 2000 c",
+                                        "XAUTOCLAIM x g d 0 0 COUNT 2000",
+                                        "XINFO STREAM x FULL COUNT 0",
+                                        "XREADGROUP GROUP g c STREAMS x 0",
+                                        "KEYS *",
+                                        "SCAN 0 COUNT 2000",
+                                        "HSCAN h 0 COUNT 2000",
+                                        "SSCAN s 0 COUNT 2000",
+                                        "ZSCAN z 0 COUNT 2000",
                                         "COPY h d",
                                         "DUMP z",
                                         "GET b",
