@@ -6,8 +6,6 @@
 #include "store/lmdb/lmdb_descent.h"
 #include "store/runs/row_cache.h"
 
-#include <endian.h>
-
 enum { WORTH_IT = 4 /* keys: fewer wait as long together as one after the other */ };
 
 struct wanted {
@@ -39,9 +37,9 @@ void store_prefetch_at(const struct store *s, const struct position *positions, 
 {
     struct wanted wanted[LIMIT_PREFETCH];
     struct lmdb_descent descents[LIMIT_PREFETCH];
-    struct runs_view *views[LIMIT_PREFETCH];
+    struct lmdb_env *envs[LIMIT_PREFETCH];
     struct slice keys[LIMIT_PREFETCH];
-    uint32_t in_files = 0, in_runs = 0;
+    uint32_t in_files = 0, descending = 0;
 
     ASSERT(count <= LIMIT_PREFETCH);
     if (count < WORTH_IT)
@@ -51,27 +49,23 @@ void store_prefetch_at(const struct store *s, const struct position *positions, 
 
     for (const struct wanted *w = wanted; w < wanted + count; w++) {
         const struct vnode *v = w->vnode;
-        struct lmdb_descent *d = &descents[in_files];
 
         if (wbuf_prefetch_entry(&v->live, &w->pos) || wbuf_prefetch_entry(&v->frozen, &w->pos) ||
             !v->reading)
             continue;
-        keys[in_runs] = slice_of(w->pos.b, sizeof w->pos.b);
-        if (runs_reader(v->env, &views[in_runs]) == 0 &&
-            runs_hold(views[in_runs], LMDB_DATA, keys[in_runs])) {
-            in_runs++;
-            continue;
-        }
-        if (!lmdb_reader_root(v->env, &d->root))
-            continue;
-        memcpy(&d->prefix, w->pos.b, sizeof d->prefix);
-        d->prefix = be64toh(d->prefix);
-        in_files++;
+        envs[in_files] = v->env;
+        keys[in_files++] = slice_of(w->pos.b, sizeof w->pos.b);
+    }
+    const uint32_t in_btrees = row_cache_prefetch(envs, keys, in_files);
+
+    for (uint32_t i = 0; i < in_btrees; i++) {
+        struct lmdb_descent *d = &descents[descending];
+
+        d->prefix = load_be64(keys[i].data);
+        descending += lmdb_reader_root(envs[i], &d->root);
     }
     residency_end_peek(mode);
-    lmdb_descent_run(descents, in_files);
-    if (in_runs > 0)
-        row_cache_prefetch(views, keys, in_runs);
+    lmdb_descent_run(descents, descending);
 }
 
 void store_prefetch(const struct store *s, const struct slice *keys, uint32_t count)

@@ -66,25 +66,20 @@ void disk_tree_visit_pinned(const struct disk_tree *t,
 
 void disk_tree_prefetch(const struct disk_tree *t, const struct slice *keys, uint32_t count)
 {
-    struct slice in_runs[LIMIT_PREFETCH], in_btree[LIMIT_PREFETCH];
-    struct runs_view *runs, *views[LIMIT_PREFETCH];
-    uint32_t runs_count = 0, btree_count = 0;
+    struct slice in_btree[LIMIT_PREFETCH];
+    struct lmdb_env *envs[LIMIT_PREFETCH];
 
-    if (t->env == NULL || runs_reader(t->env, &runs) != 0)
+    if (t->env == NULL)
         return;
-    struct lmdb_cursor *cursor = lmdb_reader_cursor(t->env);
-
     for (uint32_t i = 0; i < count; i++) {
-        views[i] = runs;
-        if (runs_hold(runs, LMDB_DATA, keys[i]))
-            in_runs[runs_count++] = keys[i];
-        else
-            in_btree[btree_count++] = keys[i];
+        envs[i] = t->env;
+        in_btree[i] = keys[i];
     }
-    if (runs_count > 0)
-        row_cache_prefetch(views, in_runs, runs_count);
-    if (btree_count > 0 && cursor != NULL)
-        lmdb_cursor_foresee(cursor, in_btree, btree_count);
+    count = row_cache_prefetch(envs, in_btree, count);
+    struct lmdb_cursor *cursor = count > 0 ? lmdb_reader_cursor(t->env) : NULL;
+
+    if (cursor != NULL)
+        lmdb_cursor_foresee(cursor, in_btree, count);
 }
 
 /* The cursor. */

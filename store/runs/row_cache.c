@@ -243,26 +243,37 @@ int row_cache_get(struct lmdb_env *e, struct slice key, row_cache_btree_fn *btre
     return err;
 }
 
-void row_cache_prefetch(struct runs_view **views, struct slice *keys, uint32_t count)
+uint32_t row_cache_prefetch(struct lmdb_env **envs, struct slice *keys, uint32_t count)
 {
     uint64_t hashes[LIMIT_PREFETCH];
-    uint32_t missing = 0;
+    struct runs_view *views[LIMIT_PREFETCH];
+    struct slice run_keys[LIMIT_PREFETCH];
+    uint32_t readable = 0, in_runs = 0, in_btrees = 0;
 
     ASSERT(count <= LIMIT_PREFETCH);
-    for (uint32_t i = 0; i < count && cache.units > 0; i++) {
-        hashes[i] = hash_of(lmdb_reader_version(views[i]->env), keys[i]);
-        __builtin_prefetch(bucket_of(hashes[i]));
-    }
     for (uint32_t i = 0; i < count; i++) {
+        if (runs_reader(envs[i], &views[readable]) != 0)
+            continue;
+        hashes[readable] = hash_of(lmdb_reader_version(envs[i]), keys[i]);
+        if (cache.units > 0)
+            __builtin_prefetch(bucket_of(hashes[readable]));
+        envs[readable] = envs[i];
+        keys[readable++] = keys[i];
+    }
+    for (uint32_t i = 0; i < readable; i++) {
         const struct entry *entry = cache.units > 0 ? entry_of(find_slot(hashes[i])) : NULL;
 
         if (entry != NULL) {
             prefetch_bytes(entry, PREFETCH_BYTES);
-            continue;
+        } else if (runs_hold(views[i], LMDB_DATA, keys[i])) {
+            views[in_runs] = views[i];
+            run_keys[in_runs++] = keys[i];
+        } else {
+            envs[in_btrees] = envs[i];
+            keys[in_btrees++] = keys[i];
         }
-        views[missing] = views[i];
-        keys[missing++] = keys[i];
     }
-    if (missing > 0)
-        runs_prefetch(views, keys, missing);
+    if (in_runs > 0)
+        runs_prefetch(views, run_keys, in_runs);
+    return in_btrees;
 }

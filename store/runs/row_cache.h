@@ -27,7 +27,8 @@ int row_cache_get(struct lmdb_env *e, struct slice key, row_cache_btree_fn *btre
 bool row_cache_is_verified(void);
 void row_cache_set_verified(void);
 
-/* As runs_prefetch(), which it calls for the rows that are not cached. It overwrites both arrays. */
-void row_cache_prefetch(struct runs_view **views, struct slice *keys, uint32_t count);
+/* Prefetch the rows that are cached or in runs. The others are in B-trees: it moves them to the front of both arrays, and returns
+ * their number. Call it between residency_begin_peek() and residency_end_peek(). */
+uint32_t row_cache_prefetch(struct lmdb_env **envs, struct slice *keys, uint32_t count);
 
 #endif

@@ -84,12 +84,11 @@ static void only_the_row_that_was_marked_counts_as_verified(void **state)
 
 static void check_row(const struct table *t, uint32_t k)
 {
-    struct runs_view *view;
+    struct lmdb_env *env = kit.env;
     struct slice key = t->keys[k], value;
 
-    assert_int_equal(runs_reader(kit.env, &view), 0);
     if (draw(2) == 0)
-        row_cache_prefetch(&view, &key, 1);
+        row_cache_prefetch(&env, &key, 1);
     int err = row_cache_get(kit.env, t->keys[k], get_from_btree, NULL, &value);
 
     assert_int_equal(err, t->versions[k] != 0 ? 0 : -ERR_NOTFOUND);
