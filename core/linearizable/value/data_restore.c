@@ -722,7 +722,10 @@ static bool is_current(const struct data_txn *txn, int64_t token)
 
 static bool take_step(struct data_txn *txn, struct restore *r, const int64_t n[4])
 {
-    if (txn->state.filling && !COORD_BUG(FILL_REPLACES_KEYS) &&
+    /* The rows of a fill that a key has ended may be deleted already. */
+    bool is_fill = txn->state.filling || r->fill_epoch == data_staged_epoch(txn);
+
+    if (is_fill && !COORD_BUG(FILL_REPLACES_KEYS) &&
         !require_fillable(txn, r->fill_seed, r->fill_bits))
         return false;
     if (!is_current(txn, n[0]))

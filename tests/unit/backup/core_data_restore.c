@@ -543,6 +543,18 @@ static void a_key_or_a_flush_ends_a_fill_and_its_rows_never_appear(void **state)
     }
 }
 
+/* The import then writes its keys with ordinary commands. After a flush it would stop. */
+static void a_fill_whose_rows_are_swept_still_learns_of_the_key(void **state)
+{
+    (void)state;
+    begin_fill();
+    expect("SET other 1", "+OK");
+    reclaim_all();
+    assert_non_null(strstr(restore("check", 2, (int64_t[]){token, step}, NULL), "has got keys"));
+    expect("FLUSHDB", "+OK");
+    assert_non_null(strstr(restore("check", 2, (int64_t[]){token, step}, NULL), "cancelled"));
+}
+
 enum fill_event { FILL, COMMIT, COMMIT_LATE, SET, DELETE, FLUSH, SWEEP, FILL_EVENTS };
 
 struct fill_model {
@@ -637,6 +649,7 @@ int main(void)
         TEST(a_forged_batch_stores_no_row),
         TEST(a_fill_serves_an_empty_database_until_its_commit),
         TEST(a_key_or_a_flush_ends_a_fill_and_its_rows_never_appear),
+        TEST(a_fill_whose_rows_are_swept_still_learns_of_the_key),
         TEST(only_an_injected_bug_lets_a_fill_disturb_clients),
         TEST(the_check_of_large_collections_looks_up_no_member),
     };
