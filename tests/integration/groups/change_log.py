@@ -11,7 +11,8 @@ COUNT = 6000  # of SETs in one write()
 WRITES_RETAINED = 3  # they fill more than one segment of the log
 NOISE = random.Random(1).randbytes(1 << 16)
 
-cluster = Cluster(nodes=3, workers=1, options=[*OPTIONS, "segment_size=8mb", "flush_age=100ms", "change_retention=18mb"])
+cluster = Cluster(nodes=3, workers=1,
+                  options=[*OPTIONS, "segment_size=8mb", "flush_age=100ms", "change_retention=18mb"])
 
 
 def value(i: int) -> bytes:
