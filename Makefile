@@ -3,7 +3,7 @@
 # The *.c files of a folder and its sub-folders are found by wildcard. A process folder becomes the
 # program build/<name>; all shared folders become build/libclockwise.a; a process folder's files other
 # than main.c are linked into its program and into the unit tests that name it (<folder>_*.c).
-VERSION  := 0.5.0
+VERSION  := 0.6.0
 PREFIX   ?= /usr/local
 DESTDIR  ?=
 SAN      ?=
