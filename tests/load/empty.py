@@ -7,7 +7,7 @@ from pathlib import Path
 
 from lib import despite_deletions
 from linearizable import Report, running
-from systems import Clockwise
+from systems import Clockwise, System
 
 WORKERS = 64
 SETTLE_S = 20  # for the journals to be prepared, and for the first scrub
@@ -15,7 +15,7 @@ CPU_FLOOR_PERCENT, CPU_AIM_PERCENT = 4, 2
 DISK_FLOOR_MIB = 512
 
 
-def threads(system: Clockwise) -> dict[Path, tuple[int, int]]:
+def threads(system: System) -> dict[Path, tuple[int, int]]:
     """Nanoseconds on a CPU and times scheduled, of each thread of all processes. Clock ticks would be too coarse."""
     found = {}
     for pid in system.pids():

@@ -20,9 +20,9 @@ from unittest import mock
 import empty
 import peers
 from lib import ROOT
-from linearizable import Report, running, show
+from linearizable import AOF_ALWAYS, Report, running, show
 from shards import SHARDED, WHOLE, Databases
-from systems import Clockwise, System, command, have, installed
+from systems import Clockwise, RedisServer, System, command, have, installed
 
 CASE = "many-cores"
 QUOTA_WORKERS, SYNCS_PER_SECOND, QUOTA_WARM_UP = 32, 300, 2000
@@ -30,6 +30,7 @@ BOUND_WORKERS, MOST_WORKERS = 16, 64
 WARM_UP_S = 1
 THREE_NODES_KEYS_FACTOR = 10
 COUNT_CALLS = ("perf", "stat", "-x", ",", "-e", "raw_syscalls:sys_enter")
+VALKEY = "valkey-server"
 PATIENT = "request_timeout=30s"  # a slow node should show in the rate, and not in errors
 
 Result = dict[str, float]
@@ -73,6 +74,10 @@ class Comparison:
     def show(self, report: Report, row: str, key: str, floor: float | None, aim: float | None, detail: str,
              case: str = CASE) -> None:
         show(report, row, self.ratio(key), "x", floor, aim, f"{detail}; {self.errors} errors", self.errors, case)
+
+
+Bounds = dict[tuple[str, str], Comparison]  # by command and kind of work
+Start = Callable[[Namespace, int, Load], contextlib.AbstractContextManager[System]]
 
 
 class Volume:
@@ -144,18 +149,41 @@ def filled_node(args: Namespace, workers: int, load: Load) -> Iterator[Databases
         yield node
 
 
+class Valkeys(System):
+    """Independent servers, which divide the keys and the clients. They share nothing but the machine."""
+
+    def __init__(self, servers: list[RedisServer], flags: Sequence[str]) -> None:
+        super().__init__("Valkeys", flags)
+        self.servers, self.workers = servers, len(servers)
+        self.targets = [server.targets[0] for server in servers]
+
+    def pids(self) -> set[int]:
+        return {pid for server in self.servers for pid in server.pids()}
+
+
+@contextlib.contextmanager
+def filled_valkeys(args: Namespace, count: int, load: Load) -> Iterator[Valkeys]:
+    keys = ("--keys", str(args.keys // count))
+    with contextlib.ExitStack() as stack:
+        servers = [stack.enter_context(running(RedisServer("Valkey", *AOF_ALWAYS, flags=keys, program=VALKEY)))
+                   for _ in range(count)]
+        for server in servers:
+            server.load(args, "--unique", "--depth", 16)
+        yield stack.enter_context(running(Valkeys(servers, (*keys, "--depth", str(load.depth)))))
+
+
 def work_per_request(result: Result, threads: list[float]) -> Result:
     return {**result, "busiest": max(threads) / result["requests"], "all": sum(threads) / result["requests"]}
 
 
-def cpu_time(node: Databases, args: Namespace, test: str) -> Result:
+def cpu_time(node: Databases | Valkeys, args: Namespace, test: str) -> Result:
     before = empty.threads(node)
     result = run(node, args, test, "--clients", args.clients * node.workers)
     return work_per_request(result, [(ns - before.get(thread, (0, 0))[0]) / 1000
                                      for thread, (ns, _) in empty.threads(node).items()])
 
 
-def system_calls(node: Databases, args: Namespace, test: str) -> Result:
+def system_calls(node: Databases | Valkeys, args: Namespace, test: str) -> Result:
     counts = Path(node.dir, "system-calls")
     result = run(node, args, test, "--clients", args.clients * node.workers,
                  under=(*COUNT_CALLS, "--per-thread", "-o", counts, "-p", ",".join(map(str, node.pids())), "--"))
@@ -171,18 +199,31 @@ def can_count_calls() -> bool:
     return bool(allowed)
 
 
-def bound(load: Load, args: Namespace, report: Report) -> None:
+def compare_work(args: Namespace, load: Load, start: Start) -> Bounds:
     args = Namespace(**{**vars(args), "seconds": 2 * args.seconds})  # opening 800 connections is work too
-    measures = [("CPU time", cpu_time, args.rounds, "{:.2f} us")]
+    measures = [("CPU time", cpu_time, args.rounds)]
     if can_count_calls():
-        measures.append(("system calls", system_calls, 1, "{:.3f}"))
-    with filled_node(args, 1, load) as one, filled_node(args, BOUND_WORKERS, load) as many:
-        for test in ("GET", "SET"):
-            for name, measure, rounds, form in measures:
-                both = Comparison(rounds, one, many, lambda node: measure(node, args, test))
-                both.show(report, f"bound by {name}, {test} x{load.depth}, {load.name}", "busiest", None, load.aim,
-                          f"one worker against {BOUND_WORKERS}: busiest thread {both.medians('busiest', form)}, "
-                          f"all threads {both.medians('all', form)}")
+        measures.append(("system calls", system_calls, 1))
+    with start(args, 1, load) as one, start(args, BOUND_WORKERS, load) as many:
+        return {(test, name): Comparison(rounds, one, many, partial(measure, args=args, test=test))
+                for test in ("GET", "SET") for name, measure, rounds in measures}
+
+
+valkey_bounds: dict[int, Bounds] = {}  # by the depth of the pipelines
+
+
+def bound(load: Load, args: Namespace, report: Report) -> None:
+    if load.depth not in valkey_bounds:
+        valkey_bounds[load.depth] = compare_work(args, load, filled_valkeys) if installed(VALKEY) else {}
+    for (test, name), both in compare_work(args, load, filled_node).items():
+        form = "{:.2f} us" if name == "CPU time" else "{:.3f}"
+        peer = valkey_bounds[load.depth].get((test, name))
+        beside = f"{BOUND_WORKERS} Valkeys {peer.ratio('busiest'):.2f}; " if peer else ""
+        both.errors += peer.errors if peer else 0
+        both.show(report, f"bound by {name}, {test} x{load.depth}, {load.name}", "busiest", None, load.aim,
+                  f"{beside}one worker against {BOUND_WORKERS}: busiest thread {both.medians('busiest', form)}, "
+                  f"all threads {both.medians('all', form)}")
+        report[-1].update({"valkeys": peer.ratio("busiest")} if peer else {})
 
 
 def idle(args: Namespace, report: Report) -> None:
@@ -216,7 +257,7 @@ def few_workers(args: Namespace, report: Report) -> None:
 
 
 def three_nodes(args: Namespace, report: Report) -> None:
-    if not installed("valkey-server") or not have("redis-cli"):
+    if not installed(VALKEY) or not have("redis-cli"):
         return
     args = Namespace(**{**vars(args), "keys": THREE_NODES_KEYS_FACTOR * args.keys})
     with running(peers.replicated_valkey()) as valkey, running(Clockwise("Clockwise", 3, 1)) as ours:

@@ -37,8 +37,12 @@ VALKEY, ETCD = ("valkey-server",), ("etcd", "etcdctl")
 
 # In the order of measuring, which is that of importance. The runs take the place of a benchmark's rounds.
 CASES = {
+    "sweep": Case("sweep --jobs 4", "up to 100,000 keys or elements", 180, (*VALKEY, "cc", "openssl", "node", "npm")),
+    "latency": Case("latency --seconds 70 --rounds 1", "2 million values of 100 bytes", 270, VALKEY),
     "growth": Case("growth --row new --keys 10000000 --system db0 --system db1 --system kvrocks",
                    "10 million values of 100 bytes", 250, ("kvrocks",)),
+    "memory": Case("growth --row new --keys 3000000 --system db0 --system db1 --system kvrocks "
+                   "--option write_buffer_total=256mb", "3 million values of 100 bytes", 70, ("kvrocks",)),
     "values": Case("growth --row documents --row space --row large --system db0 --system db1 --system kvrocks",
                    "50 to 450 MB", 185, ("kvrocks",)),
     "cold": Case("cold --keys 200000 --seconds 2",
@@ -48,15 +52,13 @@ CASES = {
     "three-nodes": Case("peers --row three-nodes --keys 1000000 --seconds 2 --rounds 1",
                         "1 million values of 100 bytes", 55, (*VALKEY, "redis-cli")),
     "leaderboard": Case("mergeable --row leaderboard --rounds 1", "20,000 members", 15),
-    "commands": Case("commands --row pipelines --keys 200000 --rounds 1",
-                     "up to 400,000 keys or elements", 30, (*VALKEY, "redis-benchmark", "redis-server", "redis-cli")),
     "etcd": Case("linearizable --row etcd --keys 100000 --seconds 2 --rounds 1",
                  "100,000 values of 100 bytes", 30, (*ETCD, "redis-server", "redis-cli")),
     "failover": Case("linearizable --row failover --rounds 1",
                      "up to 100,000 values of 100 bytes", 30, (*ETCD, "redis-server", "redis-cli")),
     "second-core": Case("second-core --seconds 1.5 --rounds 1", "50,000 values of 32 bytes", 20),
     "many-cores": Case("many-cores --row quota --row bound-db0 --row bound-shards --row bound-leader --row idle "
-                       "--seconds 2 --rounds 1", "up to 100,000 keys", 190, ("cc", "perf")),
+                       "--seconds 2 --rounds 1", "up to 100,000 keys", 290, (*VALKEY, "cc", "perf")),
     "shards": Case("shards --row scaling --row syncs --row transfers --keys 100000 --seconds 1 --rounds 1",
                    "100,000 keys or pairs of keys", 25),
     "datacenters": Case("datacenters --row latency --row visibility --row pause --seconds 1 --rounds 1",
@@ -69,8 +71,9 @@ CASES = {
 }
 
 GROWTH_HEADINGS = ["", "database 0", "database 1", "Kvrocks"]
-COMMANDS = {**{name: f"`{name}`" for name in ("SET", "GET", "INCR", "LPUSH", "RPOP", "SADD", "HSET", "ZADD")},
-            "LRANGE_100": "`LRANGE` of 100", "MSET": "`MSET` of 10"}
+SYSTEMS = ("db0", "db1")
+FAMILIES = ("strings", "values", "keys", "scan", "hashes", "sets", "zsets", "transactions", "pubsub", "tls")
+LINEARIZABLE_FAMILIES = ("lists", "streams", "bitmaps", "hyperloglog", "geo", "scripts", "blocking", "shards")
 LOADS = [(test, depth) for test in ("SET", "GET") for depth in (1, 16)]
 COLD_REQUESTS = {"reads": "Random `GET`s", "overwrites": "Random overwrites",
                  "skewed": "Half of each, with skewed keys"}
@@ -84,11 +87,19 @@ REHEARSAL_STEPS = {
     "split database 1": "Database 1 splits into two shards", "back up in full": "A full backup",
     "add a recovery point": "The next recovery point",
     "restore database 1 into a spare": "A restore of database 1 into a spare database"}
-MEAN_OF_COMMANDS = figure("commands", "geometric mean, times Valkey")
 
 
-def growth(row: str, field: str, unit: float = 1) -> list[Figure]:
-    return [figure("growth", row, field, unit, system=system) for system in ("db0", "db1", "kvrocks")]
+def sweep(family: str, systems: tuple[str, ...] = SYSTEMS) -> list[str | Figure]:
+    return [figure("sweep", family, field, system=system) if system in systems else ""
+            for system in SYSTEMS for field in ("mean", "worst")]
+
+
+def latency(percentile: str, test: str, field: str = "value", unit: float = 1) -> list[Figure]:
+    return [figure("latency", f"{percentile} of {test}, {system}, times Valkey", field, unit) for system in SYSTEMS]
+
+
+def growth(row: str, field: str, unit: float = 1, case: str = "growth") -> list[Figure]:
+    return [figure(case, row, field, unit, system=system) for system in ("db0", "db1", "kvrocks")]
 
 
 def documents(field: str, unit: float = 1) -> list[Figure]:
@@ -138,17 +149,27 @@ PLOT_PAGE, PLOT_CASE = "docs/growth.svg", "growth"
 # Each page's generated parts. A part stands between the lines <!-- figures: NAME --> and <!-- end of figures -->.
 PAGES: dict[str, dict[str, Table | str]] = {
     "README.md": {
+        "breadth": [
+            ["times Valkey's; lower is better", *GROWTH_HEADINGS[1:3]],
+            *([f"CPU time, all families of commands: {label}",
+               *(figure("sweep", "all", field, system=system) for system in SYSTEMS)]
+              for field, label in (("mean", "geometric mean"), ("worst", "the worst load"))),
+            *([f"p99.9 of `{test}` at 8,000 requests/s, among 2 million keys", *latency("p99.9", test)]
+              for test in ("SET", "GET"))],
         "summary": [
             ["load", "data", "compared with", "times its rate"],
             *(summary(f"Database 0, one node: `{test}`{', pipelined' if depth > 1 else ''}", "Valkey",
                       figure("one-node", f"{test} x{depth}, times Valkey")) for test, depth in LOADS),
             *(summary(f"Database 0, three nodes: `{test}`{', pipelined' if depth > 1 else ''}", "Valkey, two replicas",
                       figure("three-nodes", f"{test} x{depth}, times replicated Valkey")) for test, depth in LOADS),
-            summary("Database 1, one node: the mean of ten commands, pipelined", "Valkey", MEAN_OF_COMMANDS),
-            summary("Database 1, one node: `ZADD`, pipelined", "Valkey", figure("commands", "ZADD", "ratio")),
             summary("Database 1, three nodes: `SET`", "etcd", figure("etcd", "SET, times etcd")),
             *(summary(f"Database 1, one node: {row} from a simulated disk, a tenth cached", "Kvrocks",
                       figure("cold", row, "ratio", system="db1")) for row in ("reads", "overwrites"))],
+        "copies": [
+            [f"three nodes on one machine, with {CASES['rehearsal'].data}", "MB of values per second"],
+            *([label, figure("rehearsal", step, "data_rate", 1e6)]
+              for label, step in (("A node refills an empty disk, under load", "wipe and refill node 2"),
+                                  ("A restore into a new cluster", "restore into a new cluster")))],
         "setup": SETUP,
     },
     "docs/operations.md": {
@@ -163,6 +184,16 @@ PAGES: dict[str, dict[str, Table | str]] = {
     },
     "docs/performance.md": {
         "setup": SETUP,
+        "sweep": [
+            ["family", "database 0, mean", "worst", "database 1, mean", "worst"],
+            *([f"`{family}`", *sweep(family)] for family in FAMILIES),
+            *([f"`{family}`", *sweep(family, ("db1",))] for family in LINEARIZABLE_FAMILIES),
+            ["All, with those not shown", *sweep("all")]],
+        "latency": [
+            ["ms", *GROWTH_HEADINGS[1:3], "Valkey"],
+            *([f"`{test}`, {percentile}", *latency(percentile, test, "us", 1000),
+               latency(percentile, test, "peer_us", 1000)[0]]
+              for test in ("SET", "GET") for percentile in ("median", "p99", "p99.9"))],
         "growth": [
             [*GROWTH_HEADINGS],
             ["Thousand keys/s, the whole fill", *growth("new, all", "rate", 1000)],
@@ -172,7 +203,9 @@ PAGES: dict[str, dict[str, Table | str]] = {
              *growth("new, all", "write_calls_per_byte")],
             ["Bytes of data files, without the log, per byte of keys and values",
              *growth("new, all", "row_files_per_byte")],
-            ["Peak memory besides the page cache, MiB", *growth("new, all", "memory_bytes", 1 << 20)]],
+            ["Peak memory besides the page cache, MiB", *growth("new, all", "memory_bytes", 1 << 20)],
+            ["The same with 256 MiB of write buffers each, and 3 million keys",
+             *growth("new, all", "memory_bytes", 1 << 20, "memory")]],
         "values": [
             [*GROWTH_HEADINGS],
             ["Thousand documents written/s", *documents("rate", 1000)],
@@ -207,11 +240,6 @@ PAGES: dict[str, dict[str, Table | str]] = {
         "leaderboard": [
             ["load", "times the rate of database 1"],
             ["`ZINCRBY` x1", figure("leaderboard", "ZINCRBY among 20,000, times database 1")]],
-        "commands": [
-            ["command", *rate_headings("Valkey")],
-            *([label, *rates("commands", name, "ratio")] for name, label in COMMANDS.items()),
-            ["Geometric mean of these ten", "", "", MEAN_OF_COMMANDS],
-            ["`HSETEX` on one hash", *rates("commands", "HSETEX", "ratio")]],
         "etcd": [
             ["load", *rate_headings("etcd")],
             ["`SET` x1", *rates("etcd", "SET, times etcd")],
@@ -234,9 +262,10 @@ PAGES: dict[str, dict[str, Table | str]] = {
             *([f"CPU time of a `SET`: {count} shards on one worker",
                figure("shards", f"CPU time per SET, {count} shards on one worker", "ratio")] for count in (4, 32))],
         "bounds": [
-            ["load", "bound by CPU time", "bound by system calls"],
-            *([f"{label}: `{test}` x{depth}", *(figure("many-cores", f"bound by {work}, {test} x{depth}, {load}")
-                                                for work in ("CPU time", "system calls"))]
+            ["load", "bound by CPU time", "16 Valkeys", "bound by system calls", "16 Valkeys"],
+            *([f"{label}: `{test}` x{depth}",
+               *(figure("many-cores", f"bound by {work}, {test} x{depth}, {load}", field)
+                 for work in ("CPU time", "system calls") for field in ("value", "valkeys"))]
               for label, load, depth in (("Database 0", "database 0", 16), ("16 shards", "sharded", 16),
                                          ("One unsharded database", "unsharded", 1)) for test in ("GET", "SET"))],
         "many-workers": [
@@ -284,10 +313,6 @@ PAGES: dict[str, dict[str, Table | str]] = {
               for count in ("1 shard", "4 shards", "32 shards")),
             ["`import`", "Peak memory of the tool for a file of strings, MiB",
              figure("import", field="memory", unit=1 << 20, test="file memory")]],
-        "commands": [
-            ["CPU time per request in the case `commands`", "Clockwise, µs", "Valkey, µs"],
-            *([label, figure("commands", name, "cpu_us"), figure("commands", name, "peer_cpu_us")]
-              for name, label in COMMANDS.items())],
         "cold": [
             ["the case `cold`", *GROWTH_HEADINGS[1:]],
             *([f"{label}: {words}", *cold_with_peer(row, field, unit)]

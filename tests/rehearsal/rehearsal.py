@@ -109,7 +109,8 @@ class Rehearsal:
         for client in [writer for _, writer in self.writers] + readers:
             tally.add(client.take_tally())
         self.rows.append({"row": name, "seconds": seconds, "sent_bytes": self.nodes.sent, "requests": tally.requests,
-                          "slowest_s": tally.slowest_s, "failed_attempts": sum(tally.errors.values())})
+                          "slowest_s": tally.slowest_s, "failed_attempts": sum(tally.errors.values()),
+                          "data_rate": len(DATABASES) * self.args.size / seconds})
         say(ROW.format(name, f"{seconds:,.1f}", f"{self.nodes.sent / 1e6:,.0f}",
                        f"{disk_bytes(self.folder) / 1e6:,.0f}", f"{tally.requests:,}",
                        f"{1000 * tally.slowest_s:,.0f}",

@@ -42,8 +42,11 @@ def only_right_replies_get_a_ratio() -> None:
                               capture_output=True)
         equal(done.returncode, 1, done.stdout + done.stderr)
         rows = json.loads(Path(folder, "rows").read_text())
-    equal({row["name"]: (len(row["ratios"]), len(row["wrong"])) for row in rows},
+    equal({row["name"]: (len(row["ratios"]), len(row["wrong"])) for row in rows if "name" in row},
           {"same": (4, 0), "differs": (0, 2), "fails": (0, 6), "writes": (2, 0)})
+    equal({row["system"]: row["worst"] for row in rows if row.get("row") == "all"},
+          {system: max(ratio for row in rows for column, ratio in row.get("ratios", {}).items() if system in column)
+           for system in ("db0", "db1")})
 
 
 if shutil.which("redis-server"):

@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Generator
 from pathlib import Path
 
@@ -76,6 +77,17 @@ def show(row: Row) -> None:
         print("    WRONG:", text, flush=True)
 
 
+def summaries(rows: list[Row]) -> list[Row]:
+    """The mean and the worst ratio of each database, for each family and for all."""
+    ratios = defaultdict(list)
+    for row in rows:
+        for column, ratio in row["ratios"].items():
+            for family in (row["family"], "all") if column.startswith(CLOCKWISE) else ():
+                ratios[family, column.split()[0]].append(ratio)
+    return [{"row": family, "system": system, "mean": statistics.geometric_mean(values), "worst": max(values)}
+            for (family, system), values in ratios.items()]
+
+
 def judge(rows: list[Row], most_mean: float, most_worst: float) -> int:
     ratios = [(ratio, f"{row['family']}: {row['name']}, {column}") for row in rows
               for column, ratio in row["ratios"].items() if column.startswith(CLOCKWISE)]
@@ -117,7 +129,9 @@ def sweep(args: argparse.Namespace) -> int:
                 show(row)
             rows += family_rows
             if args.json:
-                args.json.write_text(json.dumps(rows))
+                args.json.write_text(json.dumps(rows + summaries(rows)))
+    for each in (each for each in summaries(rows) if each["row"] == "all"):
+        print(f"{each['system']}: mean {each['mean']:.2f}, worst {each['worst']:.1f}")
     return judge(rows, *args.limit)
 
 
