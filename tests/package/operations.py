@@ -147,7 +147,7 @@ def a_node_is_rebuilt_on_a_new_disk():
 @case
 def a_node_rejoins_after_it_is_told_of_a_snapshot():
     db1.sh("systemctl stop clockwised@main")
-    db1.sh(steps("Copies and snapshots of a data directory")[0])
+    db1.sh(steps("Revert a volume or a virtual machine")[0])
     db1.sh("systemctl start clockwised@main; " + WAIT)
     assert re.search(r"new ids?", db1.log(), re.I)
     keys_are_there(db1)
