@@ -1,4 +1,4 @@
-# make dist, make deb, make test-package and make test-kubernetes. Only the package of the last release needs git.
+# make dist, make deb, make test-package and make test-kubernetes. Only the packages of earlier releases need git.
 DIST_NAME := clockwise-$(VERSION)
 DIST      := build/$(DIST_NAME).tar.gz
 DEB_WORK  := build/deb
@@ -29,20 +29,21 @@ deb: dist
 	@echo 'To install it, run as root: apt-get install' ./build/clockwise_*.deb
 
 # A release builds its own package, once and without optimisation. A tarball has no history, and so no such package.
-RELEASED_DEB = $(if $(wildcard .git),build/deb-$(RELEASE_$(RELEASES_last))/clockwise_released.deb)
+RELEASED_DEBS = $(if $(wildcard .git),$(foreach n,$(RELEASES_recent),build/deb-$(RELEASE_$(n))/clockwise_released.deb))
 
 build/deb-%/clockwise_released.deb:
 	$(unpack_release)
-	$(Q)MAKEFLAGS= DEB_BUILD_OPTIONS="noopt nostrip $$DEB_BUILD_OPTIONS" DEB_CFLAGS_APPEND=-g0 WERROR= make -s -C $(@D) deb >/dev/null
+	$(Q)MAKEFLAGS= DEB_BUILD_OPTIONS="noopt nostrip $$DEB_BUILD_OPTIONS" DEB_CFLAGS_APPEND='-g0 $(ZERO_INIT)' \
+	  WERROR= make -s -C $(@D) deb >/dev/null
 	$(Q)mv $(@D)/build/clockwise_*.deb $@
 
 test-package: deb
 	@scripts/install-deps --package
-	@$(if $(RELEASED_DEB),$(MAKE) -s $(RELEASED_DEB))
+	@$(if $(RELEASED_DEBS),$(MAKE) -s $(RELEASED_DEBS))
 	@export PYTHONPATH=tests/integration/lib:tests/integration/backup:tests/upgrade; \
 	  tests/package/package.py build/clockwise_*.deb $(DIST); status=$$?; \
 	  tests/package/operations.py build/clockwise_*.deb || status=1; \
-	  $(if $(RELEASED_DEB),tests/package/upgrade.py $(RELEASED_DEB) build/clockwise_*.deb, \
+	  $(if $(RELEASED_DEBS),tests/package/upgrade.py $(RELEASED_DEBS) build/clockwise_*.deb, \
 	    echo 'skip the upgrade from the last release: its sources are only in a git clone') || status=1; \
 	  tests/package/build_image.py build/clockwise_*.deb && tests/package/image.py && exit $$status
 

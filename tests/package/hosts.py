@@ -21,7 +21,7 @@ PACKAGES = "systemd,systemd-sysv,dbus,procps,man-db,bash-completion,iproute2,nft
 NSPAWN = ["systemd-nspawn", "--quiet", "--settings=no", "--register=no", "--keep-unit", "--console=pipe"]
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root",
                "DEBIAN_FRONTEND": "noninteractive"}
-NAMES = ["db1", "db2", "db3", "db4", "db5"]
+NAMES = ["db1", "db2", "db3", "db4", "db5", "db6"]
 COMMAND_S = 900
 POINT = re.compile(r"^point \d+ at (\S+): ", re.M)
 

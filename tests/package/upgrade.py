@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """apt upgrades the running package of the last release, as the manual prints it: single nodes, and then a cluster with
 a hold and a rollback. Each has keys of every type, users, a function, and a backup unit that writes an archive.
+It also replaces the package of the release before that one, on a single node.
 
-usage: upgrade.py RELEASED_DEB DEB"""
+usage: upgrade.py OLDER_DEB RELEASED_DEB DEB"""
 import json
 import os
 import re
@@ -17,7 +18,7 @@ from lib import CRASH, Redis, case, equal, eventually, finish
 from lib_backup import call, contents, same, write
 from manual_steps import source, steps
 
-RELEASED, DEB = sys.argv[1:]
+OLDER, RELEASED, DEB = sys.argv[1:]
 PORT, SPARE_PORT = 7379, 7979
 ARCHIVE = "/var/lib/clockwise-backup/main"
 WAIT = "clockwise wait --timeout 10m"
@@ -28,7 +29,7 @@ NEWEST = int(re.search(r"#define PROTOCOL_NEWEST +(\d+)", source("core/protocol.
 SIZES = (10, 300, 20_000)  # of collections; in database 0, the size decides the layout
 
 os.rmdir(lib_backup.ROOT)  # unused, and enter() runs no exit handlers
-hosts.enter(RELEASED, DEB)
+hosts.enter(OLDER, RELEASED, DEB)
 
 
 def state(port):
@@ -182,6 +183,33 @@ def a_single_node_with_the_redis_profile_keeps_its_data_and_its_archive():
 @case
 def a_single_node_with_the_shipped_configuration_keeps_its_data_and_its_archive():
     upgrade_alone("db5", re.sub(r".*profile.*", "", steps("The Debian package", "docs/install.md")[0]))
+
+
+@case
+def a_stopped_and_a_running_node_of_the_older_release_open_their_data():
+    host = hosts.Host("db6")
+    try:
+        host.receive(OLDER)
+        host.sh("apt-get install -y ./clockwise_*.deb\n"
+                f"printf '[node]\\nport = {SPARE_PORT}\\n' > /etc/clockwise/spare.conf")
+        for unit, port in (("main", PORT), ("spare", SPARE_PORT)):
+            host.sh(f"systemctl start clockwised@{unit}; clockwise -p {port} wait --timeout 5m")
+            with host.network():
+                for database, types in enumerate((shared_types, linearizable_types)):
+                    write(port, database, with_and_without_ttl(types))
+                write(port, 1, [("SCRIPT", "LOAD", SCRIPT)])
+        host.receive(DEB)
+        host.sh("systemctl stop clockwised@main; apt-get install -y ./clockwise_*.deb\n"
+                "! systemctl is-active clockwised@main && systemctl start clockwised@main")
+        for port in (PORT, SPARE_PORT):
+            host.sh(f"clockwise -p {port} wait --timeout 5m")
+            with host.network():
+                expect(port, 0, SHARED_READS)
+                expect(port, 1, LINEARIZABLE_READS)
+        check_programs(host, DEB, ["clockwised@main", "clockwised@spare"])
+        eventually(f"protocol {NEWEST}", lambda: protocol(host) == NEWEST)
+    finally:
+        host.power_off()
 
 
 cluster = Deployment(*map(hosts.Host, hosts.NAMES[:3]))
