@@ -561,6 +561,11 @@ static void finish(void)
     run(TIMEOUT_MS + 1);
     for (struct node *n = world.nodes; n < world.nodes + NODES; n++) {
         group_dispatch_close(n->set);
+        /* LeakSanitizer would crash on the guard page of a stack that remains. */
+        for (int i = 0; i < GROUP_RUNNERS; i++) {
+            fiber_free(runners[n - world.nodes][i].stack);
+            runners[n - world.nodes][i].stack = NULL;
+        }
         for (struct replica *r = n->replicas; r < n->replicas + SHARDS; r++)
             if (r->disk != NULL)
                 memory_disk_free(r->disk);
