@@ -173,4 +173,5 @@ void pubsub_link_drop(struct pubsub *ps, struct pubsub_peer *peer)
         dequeue(peer);
     if (buf_len(&peer->pieces) > 0)
         lose_pieces(ps, peer);
+    buf_free(&peer->pieces); /* an empty piece has reserved room too */
 }
