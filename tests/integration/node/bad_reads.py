@@ -132,12 +132,13 @@ def a_hung_read_of_the_scrub_is_reported_and_kills_no_process():
 
 @case
 def a_failed_read_costs_only_the_requests_for_its_page():
+    """The worker caches rows, so this case and the next take keys that nobody has read."""
     for db in (0, 1):
-        with fault("fail", block_of(db, KEYS[7])):
-            assert isinstance(get(db, KEYS[7]), Error)
-            assert can_read(db, KEYS[8:500])
+        with fault("fail", block_of(db, KEYS[0])):
+            assert isinstance(get(db, KEYS[0]), Error)
+            assert can_read(db, KEYS[1:7] + KEYS[500:1000])
             until("health names the disk", lambda: FINDING in tool("health"))
-        until("the key is readable", lambda: can_read(db, KEYS[7:8]))
+        until("the key is readable", lambda: can_read(db, KEYS[:1]))
     same_worker()
 
 
@@ -149,7 +150,7 @@ def flushes_outlast_a_long_failure_of_all_reads():
         before = info("disk_read_errors")
         until("a flush has retried", lambda: info("disk_read_errors") > before + 2)
         time.sleep(35)  # a single page would count as damaged by now
-        assert all(isinstance(get(db, KEYS[9]), Error) for db in (0, 1))
+        assert all(isinstance(get(db, KEYS[3000]), Error) for db in (0, 1))
     until("all keys are readable", lambda: can_read(0, KEYS) and can_read(1, KEYS))
     equal(glob.glob(cluster.data_dir(1) + "/quarantine/*"), [])
     same_worker()
