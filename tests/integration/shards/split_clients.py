@@ -50,17 +50,16 @@ def expiry_times_stay(count: int) -> Iterator[None]:
 @scenario
 def a_watch_fails_only_if_its_key_has_changed(count: int) -> Iterator[None]:
     watchers = []
-    for present, change in itertools.product((True, False), ("never", "before", "after")):
+    # The deletes come first: one in the same hash bucket would break the watch of an absent key (docs/differences.md).
+    for change, present in itertools.product(("before", "never", "after"), (True, False)):
         for name in keys(f"watch{count}{present}{change}", count):
             if present:
                 r("SET", name, 1)
             client = connect(cluster, 3)
             client("WATCH", name)
             watchers.append((client, name, change))
-    # A key that was absent is absent again.
-    for _, name, change in watchers:
-        if change == "before":
-            r.pipeline([("SET", name, 2), ("DEL", name)])
+            if change == "before":  # a key that was absent is absent again
+                r.pipeline([("SET", name, 2), ("DEL", name)])
     yield
     for client, name, change in watchers:
         if change == "after":
