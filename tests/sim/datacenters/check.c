@@ -402,6 +402,18 @@ void dc_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t befor
 
 /* --- states --- */
 
+/* A write that its client has repeated may have several events. Any of them carries it. */
+static unsigned count_copies_of_write(const struct sim *s, unsigned dc, unsigned k, unsigned write)
+{
+    const struct key *key = &s->key[k];
+    unsigned copies = 0;
+
+    for (unsigned e = 0; e < key->event_count; e++)
+        if (key->event[e].write == write)
+            copies += count_copies(s, dc, k, key->event[e].dot);
+    return copies;
+}
+
 /* Whatever a node has acknowledged, also as a fallback, a data centre that remains must have. */
 static void check_drained(struct sim *s, unsigned node, unsigned k)
 {
@@ -416,7 +428,7 @@ static void check_drained(struct sim *s, unsigned node, unsigned k)
             continue;
         for (unsigned dc = 0; dc < s->dcs->count; dc++)
             if (dc != s->node[node].site)
-                copies += count_copies(s, dc, k, key->event[e].dot);
+                copies += count_copies_of_write(s, dc, k, key->event[e].write);
         if (copies == 0 && !forfeit_may_lack(s, k, e))
             sim_fail(s, "%s: the data centre of node %u leaves with write %u", key->name, node,
                      key->event[e].write);
