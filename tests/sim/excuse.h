@@ -8,6 +8,7 @@
 #define EXCUSES(X)                                                                                 \
     X(REMOVED_WRITE, "acknowledged writes", "lost with a force-removed data centre")               \
     X(FALLBACK_WRITE, "acknowledged writes", "left at a fallback, in a run without anti-entropy")  \
+    X(OTHER_ATTEMPT, "drained writes", "the remaining data centres have another attempt")          \
     X(WRONG_CLOCK, "siblings",                                                                     \
       "purged, and stored again by a replica whose watermark a clock had voided")                  \
     X(EARLY_EXPIRY, "early expiries", "a clock was wrong in a write of their key")                 \

@@ -402,16 +402,22 @@ void dc_check_watermark(struct sim *s, unsigned node, unsigned p, uint64_t befor
 
 /* --- states --- */
 
-/* A write that its client has repeated may have several events. Any of them carries it. */
-static unsigned count_copies_of_write(const struct sim *s, unsigned dc, unsigned k, unsigned write)
+static bool is_in_other_dc(const struct sim *s, unsigned node, unsigned k, unsigned event)
 {
-    const struct key *key = &s->key[k];
-    unsigned copies = 0;
+    for (unsigned dc = 0; dc < s->dcs->count; dc++)
+        if (dc != s->node[node].site && count_copies(s, dc, k, s->key[k].event[event].dot) > 0)
+            return true;
+    return false;
+}
 
-    for (unsigned e = 0; e < key->event_count; e++)
-        if (key->event[e].write == write)
-            copies += count_copies(s, dc, k, key->event[e].dot);
-    return copies;
+/* A write that its client has repeated may have several events. Any of them carries it. */
+static bool any_attempt_is_in_other_dc(const struct sim *s, unsigned node, unsigned k,
+                                       unsigned write)
+{
+    for (unsigned e = 0; e < s->key[k].event_count; e++)
+        if (s->key[k].event[e].write == write && is_in_other_dc(s, node, k, e))
+            return true;
+    return false;
 }
 
 /* Whatever a node has acknowledged, also as a fallback, a data centre that remains must have. */
@@ -421,17 +427,17 @@ static void check_drained(struct sim *s, unsigned node, unsigned k)
     struct bits seen, siblings = siblings_in(s, k, s->node[node].disk.durable.object[k], &seen);
 
     for (unsigned e = 0; e < key->event_count; e++) {
-        unsigned copies = 0;
+        unsigned write = key->event[e].write;
 
-        if (!bits_has(&siblings, e) || !s->write[key->event[e].write].acked ||
-            bits_has(&key->buried, e))
+        if (!bits_has(&siblings, e) || !s->write[write].acked || bits_has(&key->buried, e))
             continue;
-        for (unsigned dc = 0; dc < s->dcs->count; dc++)
-            if (dc != s->node[node].site)
-                copies += count_copies_of_write(s, dc, k, key->event[e].write);
-        if (copies == 0 && !forfeit_may_lack(s, k, e))
+        bool arrived = is_in_other_dc(s, node, k, e);
+
+        arrived |= excuse_if(EXCUSE_OTHER_ATTEMPT,
+                             !arrived && any_attempt_is_in_other_dc(s, node, k, write));
+        if (!arrived && !forfeit_may_lack(s, k, e))
             sim_fail(s, "%s: the data centre of node %u leaves with write %u", key->name, node,
-                     key->event[e].write);
+                     write);
     }
 }
 
