@@ -23,6 +23,9 @@ def buildah_builds_the_image():
                          f"--runroot={scratch}/run", *words, timeout=BUILD_S, detach=False)
 
     hosts.debootstrap(MINIMAL)
+    # Debian's image and installer enable this suite, and only it has Clang 22.
+    with open(f"{MINIMAL}/etc/apt/sources.list.d/security.list", "w") as f:
+        print(f"deb {hosts.MIRROR}-security bookworm-security main", file=f)
     shutil.rmtree(STORE, ignore_errors=True)
     with tempfile.TemporaryDirectory() as scratch:
         buildah("from", "--name=base", "scratch")

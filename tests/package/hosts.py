@@ -16,6 +16,7 @@ from lib import ROOT, eventually
 TOP = os.path.join(ROOT, "build", "package")
 BASE = os.path.join(TOP, "base")
 HOSTS = os.path.join(TOP, "hosts")
+MIRROR = os.environ.get("DEBIAN_MIRROR", "http://deb.debian.org/debian").rstrip("/")
 # An init system and the tools of the test. apt has to find everything else from the package's dependencies.
 PACKAGES = "systemd,systemd-sysv,dbus,procps,man-db,bash-completion,iproute2,nftables"
 NSPAWN = ["systemd-nspawn", "--quiet", "--settings=no", "--register=no", "--keep-unit", "--console=pipe"]
@@ -43,8 +44,7 @@ def debootstrap(root, *options):
     print("# running debootstrap", flush=True)
     shutil.rmtree(root, ignore_errors=True)
     os.makedirs(root)
-    run("unshare", "--mount", "debootstrap", "--variant=minbase", *options, "bookworm", root,
-        os.environ.get("DEBIAN_MIRROR", "http://deb.debian.org/debian"))
+    run("unshare", "--mount", "debootstrap", "--variant=minbase", *options, "bookworm", root, MIRROR)
     open(root + ".done", "w").close()
 
 
