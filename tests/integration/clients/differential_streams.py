@@ -165,7 +165,7 @@ PLACES = ["g1", "g2", "g3"]
 # Both sides of the date line, and the latitudes at which the size of a search's cells changes.
 REGIONS = [(13.4, 38.1), (179.9, 0), (-179.9, 0.1), (0, 0), (-70, -66), (20, 80), (100, -84.9)]
 LATITUDE_MAX = 85.05112878
-MEMBER_OF_CELL: dict[tuple[int, int], str] = {}
+MEMBER_OF_ROW: dict[int, str] = {}
 
 
 def place() -> str:
@@ -187,12 +187,13 @@ def point() -> Words:
 
 
 def located_member() -> Words:
-    """A geohash cell always gets the same member. Redis returns members at the same distance in no defined order."""
+    """A row of geohash cells always gets the same member. Two of its cells can be at the same distance from a third,
+    and Redis returns such members in no defined order."""
     position, member = point(), name()
     if any(isinstance(degrees, str) for degrees in position):
         return position + [member]
-    cell = (int((position[0] + 180) / 360 * 2 ** 26), int((position[1] + LATITUDE_MAX) / LATITUDE_MAX * 2 ** 25))
-    return position + [MEMBER_OF_CELL.setdefault(cell, member)]
+    row = int((position[1] + LATITUDE_MAX) / LATITUDE_MAX * 2 ** 25)
+    return position + [MEMBER_OF_ROW.setdefault(row, member)]
 
 
 def length() -> Any:
