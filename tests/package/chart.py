@@ -131,7 +131,9 @@ def kill_and_delete(*victims):
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda victim: victim.kill(), victims))
     eventually("the pods are not ready", lambda: not any(victim.ready for victim in victims))
-    run("kubectl", "delete", "pod", *(victim.name for victim in victims))
+    # kubectl can wait for ever if a pod of the same name follows at once.
+    run("kubectl", "delete", "pod", "--wait=false", *(victim.name for victim in victims))
+    eventually("the pods are deleted", lambda: not any(victim.is_alive() for victim in victims), SLOW_S)
 
 
 def may_evict(number):
