@@ -149,7 +149,7 @@ OLD_SCORE_STAYS 6 : the score tree differs from the member tree
 ADMITTED_WITHOUT_PAGES 6 : lacks a page of its object when it stores it
 APPEND_WITHOUT_PAGES 40 --scene removed-tree : lacks a page of its object when it stores it
 GC_IGNORES_SIBLING 40 : deletes a page that its object reaches
-GC_IGNORES_COMMAND 40 : lacks a page of a long command
+GC_IGNORES_COMMAND 150@100 : lacks a page of a long command
 LONG_UPDATE_OVERWRITES 150 : and its history gives|the reply to write
 EXPIRY_RELEASED_EARLY 150 --repair : has extended their expiry
 GC_IGNORES_PIN 40 : lacks a page that it has pinned
