@@ -51,7 +51,7 @@ static bool reads_history(struct slice key)
     while (first < current.argc && !slice_is_word(current.argv[first++], "streams"))
         continue;
     for (uint32_t i = 0, count = (current.argc - first) / 2; i < count; i++)
-        if (slice_equal(current.argv[first + i], key) &&
+        if (current.argv[first + i].data == key.data && /* a key may be named twice */
             !slice_equal(current.argv[first + count + i], slice_str(">")))
             return true;
     return false;
