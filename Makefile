@@ -142,7 +142,7 @@ help:
 	@echo 'make demo          install missing packages, start three nodes, use them, kill one, stop them'
 	@echo 'make test          install missing packages, build, run the unit tests, simulator seeds and a scenario for each feature'
 	@echo 'make check         run the other integration tests and short runs of the campaigns'
-	@echo 'make test-all      run every campaign that make test leaves out, or CAMPAIGNS="A B"; it resumes, after a fix with SINCE=COMMIT'
+	@echo 'make test-all      run every campaign that CI leaves out, or CAMPAIGNS="A B"; it resumes, after a fix with SINCE=COMMIT'
 	@echo 'make test-long     run the tests of large values, collections and queues'
 	@echo 'make test-part     run three minutes of the long tests and campaigns, chosen by the commit or by PART=N'
 	@echo 'make test-defaults run a scenario for each feature alone, on a real disk, with the default timeouts'
@@ -290,7 +290,8 @@ ci-builds: releases
 	@$(MAKE) --no-print-directory -j2 WERROR= SAN=address,undefined chosen-units \
 	  LDFLAGS='$(if $(shell command -v ld.gold),-fuse-ld=gold) $(LDFLAGS)'
 
-test-all:
+test-all: deps
+	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test-all $(SINCE:%=--since %) $(CAMPAIGNS)
 
 test-datacenters: deps
@@ -300,7 +301,7 @@ test-datacenters: deps
 test-long:
 	@scripts/install-deps --check
 	@$(MAKE) --no-print-directory -j2 all
-	@TEST_JOBS=1 scripts/test $(BUILD) long
+	@TEST_JOBS=2 scripts/test $(BUILD) long
 
 # CI runs one part. Unless PART is set, the commit's hash chooses it.
 test-part:

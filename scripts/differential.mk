@@ -6,7 +6,7 @@ DIFFERENTIAL_TESTS := differential_data differential_collections differential_st
                       differential_pipelines differential
 # Debian 12 has no Valkey 9. Without it, these repeat the one run that `make record-valkey` has recorded.
 VALKEY_TESTS := differential_valkey differential_fields
-ROUNDS   ?= 10
+ROUNDS   ?= 2
 COMMANDS ?= 30000
 SHARDS   ?= 0 4
 

@@ -128,6 +128,25 @@ def an_interrupted_run_resumes_and_a_named_campaign_runs_again():
 
 
 @case
+def pure_campaigns_run_at_idle_priority_beside_the_others():
+    pipe = os.path.join(scratch.name, "pipe")
+    os.mkfifo(pipe)
+    status, rows = run_all(Campaign("timed", f"timeout 600 cat {pipe}"),
+                           Campaign("pure", f"chrt -p $$ | grep -o SCHED_IDLE > {pipe}", pure=True),
+                           Campaign("bad", "exit 1", pure=True))
+    equal((status, rows[0], [row[1] for row in rows[1:]]), (1, ("timed", "passed", "SCHED_IDLE"), ["passed", "FAILED"]))
+
+
+@case
+def an_interruption_stops_a_pure_campaign():
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    lock = os.path.join(scratch.name, "lock")
+    status, rows = run_all(Campaign("pure", f"flock {lock} sh -c 'kill -INT {os.getpid()}; sleep 3000'", pure=True))
+    equal((status, rows), (1, [("pure", "pending", "interrupted")]))
+    equal(subprocess.run(["flock", "--timeout", "600", lock, "true"]).returncode, 0)
+
+
+@case
 def a_pass_on_other_code_counts_only_with_since():
     clone = Clone()
     clone.sh("echo false > build/b")
@@ -158,7 +177,7 @@ def a_pass_does_not_hide_a_failure_of_the_same_code():
 def every_test_goal_of_make_help_is_a_campaign():
     with open(os.path.join(ROOT, "Makefile")) as makefile:
         goals = set(re.findall(r"@echo 'make (test-[\w-]+)", makefile.read()))
-    equal(goals - {campaign.name for campaign in test_all["CAMPAIGNS"] + test_all["PARTS_OF_CHECK"]},
+    equal(goals - {campaign.name for campaign in test_all["CAMPAIGNS"] + test_all["ONLY_IF_NAMED"]},
           {"test-all", "test-part"})  # these consist of campaigns
 
 
