@@ -280,11 +280,14 @@ static void read_key(struct sim *s, unsigned k)
 static void read_all(struct sim *s)
 {
     for (int round = 0; round < 3; round++) {
-        uint64_t voided = s->net.voided_duplicates;
+        uint64_t voided = s->net.voided_duplicates, writes = s->write_count;
 
         for (unsigned k = 0; k < s->keys; k++)
             read_key(s, k);
         sim_run_until(s, s->now + SEC(2));
+        /* A read can start a join up to two seconds later, and its sync can take another. */
+        if (s->write_count != writes)
+            sim_run_until(s, s->now + SEC(2));
         if (!excuse_if(EXCUSE_VOIDED_REPAIR, s->net.voided_duplicates != voided))
             return;
     }
