@@ -56,8 +56,7 @@ static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
     const struct node_id *node = &p->member.node;
     /* The snapshot may replace its data centre's only copy, so it must be usable without this leader's log. A released
      * member might never replay that log, and would have no usable rows meanwhile. */
-    bool exact =
-        ((p->remote && p->member.learner) || p->lag.released) && r->host.snapshot_point != NULL;
+    bool exact = (p->remote || p->lag.released) && r->host.snapshot_point != NULL;
     bool resumed = can_resume(r, p, staged);
     uint64_t least = !resumed ? least_new_start(r, p)
                      : exact  ? staged->complete
