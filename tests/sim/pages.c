@@ -414,6 +414,17 @@ void pages_note_release(struct sim *s, unsigned key)
     pages_of(s, key)->released_us = s->now;
 }
 
+void pages_await_releases(struct sim *s)
+{
+    bool was_paused = s->purges_paused;
+
+    s->purges_paused = true;
+    for (unsigned k = 0; k < s->keys; k++)
+        if (pages_of(s, k)->released_us + SEC(2) > s->now)
+            sim_run_until(s, pages_of(s, k)->released_us + SEC(2));
+    s->purges_paused = was_paused;
+}
+
 /* Runs for a while, and returns the start of the period in which nothing may be written. */
 static uint64_t run_quiet_period(struct sim *s)
 {

@@ -29,6 +29,8 @@ void pages_erase(struct sim *s, unsigned node, unsigned key);
 void pages_note_purge(struct sim *s, unsigned node, unsigned key);
 /* A node replaces an expired collection with a version without members. */
 void pages_note_release(struct sim *s, unsigned key);
+/* The periodic scrub releases an expired key at any time. Let those writes end that have just begun. */
+void pages_await_releases(struct sim *s);
 /* Lose one page, if there is any. */
 bool pages_damage(struct sim *s, unsigned node, unsigned key);
 bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key);

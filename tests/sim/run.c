@@ -187,8 +187,19 @@ static void set_up(struct sim *s)
     }
 }
 
+static bool has_requests_in_flight(const struct sim *s)
+{
+    for (unsigned n = 0; n < s->nodes; n++)
+        for (unsigned w = 0; w < s->workers; w++)
+            if (s->node[n].up && coord_in_flight(s->node[n].worker[w].coord) != 0)
+                return true;
+    return false;
+}
+
 void sim_check_quiet(struct sim *s)
 {
+    if (s->mergeable && has_requests_in_flight(s))
+        pages_await_releases(s);
     for (unsigned n = 0; n < s->nodes; n++)
         for (unsigned w = 0; w < s->workers; w++)
             if (s->node[n].up && coord_in_flight(s->node[n].worker[w].coord) != 0)
