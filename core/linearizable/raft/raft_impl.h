@@ -325,6 +325,8 @@ uint64_t raft_copy_throttled_rate(const struct raft *r, const struct raft_peer *
 void raft_lag_begin_phase(struct raft_peer *p);
 void raft_lag_on_rejection(const struct raft *r, struct raft_peer *p);
 void raft_lag_measure(struct raft *r, struct raft_peer *p, uint64_t elapsed_ms);
+/* Is it a voter, and has the commit index been stuck for a while? */
+bool raft_lag_is_awaited(const struct raft *r, const struct raft_peer *p);
 
 /* raft_retain.c */
 /* On the leader: what all replicas should keep. */

@@ -58,6 +58,10 @@ static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
      * member might never replay that log, and would have no usable rows meanwhile. */
     bool exact = (p->remote || p->lag.released) && r->host.snapshot_point != NULL;
     bool resumed = can_resume(r, p, staged);
+
+    /* The leader applies a batch only when all of it is committed, which may need this voter. */
+    if (resumed && r->applied < staged->complete && raft_lag_is_awaited(r, p))
+        exact = false;
     uint64_t least = !resumed ? least_new_start(r, p)
                      : exact  ? staged->complete
                               : staged->start.index;
