@@ -22,8 +22,12 @@ def keyspace(r: Redis) -> str:
     return str(r.info("keyspace").get("db0", "")).split(",avg_ttl", maxsplit=1)[0]
 
 
+def frames_by_worker() -> list[int]:
+    return [worker["counters"]["peer_frames_received"] for worker in cluster.dump(2)["workers"]]
+
+
 def received_frames() -> int:
-    return sum(worker["counters"]["peer_frames_received"] for worker in cluster.dump(2)["workers"])
+    return sum(frames_by_worker())
 
 
 def expect_size(nodes: tuple[int, ...], size: int) -> None:
@@ -58,6 +62,9 @@ def the_count_follows_each_write_and_delete() -> None:
 @case
 def it_needs_no_scan() -> None:
     with cluster.redis(1) as r:
+        old = frames_by_worker()
+        eventually("the counters include the frames of the previous case", lambda: r("DBSIZE") == KEYS and all(
+            now > then for now, then in zip(frames_by_worker(), old)))
         before = received_frames()
         for _ in range(100):
             equal(r("DBSIZE"), KEYS)
