@@ -27,6 +27,9 @@ static void change(struct rig *r, enum data_effect_kind kind, uint32_t first, ui
 {
     bulk_change(&model, &r->effects, kind, first, end, 1, (uint32_t)r->image.last + 1);
     bulk_commit(r);
+    /* Without a spare segment, the last one would grow, and meet a file size limit that is meant for the rows. */
+    while (disk_log_busy(&((struct disk_replica *)r->context)->log))
+        rig_wait(r);
 }
 
 static void load_batches(struct rig *r)
