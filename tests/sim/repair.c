@@ -155,7 +155,8 @@ static void settle(struct run *run)
         return;
     exchange_stats(run->x, &stats);
     s->exchanges++;
-    s->moved += stats.pushed + stats.news_here;
+    if (run->began_us >= s->moved_since_us)
+        s->moved += stats.pushed + stats.news_here;
     sim_trace(s, "exchange", r->node * 10u + run->peer, run->partition, outcome);
     report_vnode(r, run->partition);
     uint64_t caught_up_ms = remote_caught_up_ms(&r->remote, run->partition);

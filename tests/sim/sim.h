@@ -771,7 +771,7 @@ struct sim {
     bool skips_census;
     bool wrong_clocks; /* they are hours off at times, with anti-entropy */
     struct repair_net *repair_net;
-    uint64_t moved; /* objects, by anti-entropy */
+    uint64_t moved, moved_since_us; /* objects, by the exchanges that began since then */
     uint64_t exchanges, agreements;
     bool merging;   /* a worker merges for anti-entropy: its disk may be full */
     bool calm;      /* nothing breaks in this run */

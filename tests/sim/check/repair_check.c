@@ -399,7 +399,7 @@ void check_wait_until_none(struct sim *s, const char *(*what)(struct sim *), uin
 
 void check_repaired_by_itself(struct sim *s)
 {
-    uint64_t cycle = s->repair_interval_us + SEC(1), moved;
+    uint64_t cycle = s->repair_interval_us + SEC(1);
 
     if (!s->repair)
         return;
@@ -410,11 +410,12 @@ void check_repaired_by_itself(struct sim *s)
     check_wait_until_none(s, check_leftover,
                           2 * cycle + 1000 * 3 * s->hint_age_ms + s->surplus_us + SEC(8));
     check_wait_until_none(s, difference, cycle);
-    moved = s->moved;
+    s->moved = 0;
+    s->moved_since_us = s->now;
     sim_run_until(s, s->now + 2 * cycle);
-    if (s->moved != moved)
+    if (s->moved != 0)
         sim_fail(s, "%llu objects are moved although all replicas are equal",
-                 (unsigned long long)(s->moved - moved));
+                 (unsigned long long)s->moved);
     check_wait_until_none(s, difference, 2 * cycle + SEC(4)); /* a purge may have begun */
 }
 
