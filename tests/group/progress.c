@@ -123,11 +123,20 @@ void progress_await_service(void)
     progress_await(all_serve, "a database does not answer both reads and writes");
 }
 
+static uint32_t unanswered;
+
+static bool has_answered_one(void)
+{
+    return txn_clients_unanswered() < unanswered;
+}
+
+/* A connection's transactions run one after the other, so each gets the whole patience. */
 void progress_pause_clients(void)
 {
     world.clients_run = false;
     progress_await(clients_idle, "a request gets no reply");
-    progress_await(txn_clients_idle, "a request to the sharded database gets no reply");
+    while ((unanswered = txn_clients_unanswered()) > 0)
+        progress_await(has_answered_one, "a request to the sharded database gets no reply");
 }
 
 /* With tiny batches, a replica needs a sync for each entry, so it may catch up only after the writes. */

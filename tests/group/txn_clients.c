@@ -340,12 +340,18 @@ void txn_clients_disconnect(const struct worker *w)
 
 /* For the drills. */
 
+uint32_t txn_clients_unanswered(void)
+{
+    uint32_t count = 0;
+
+    FOR_CLIENTS (c)
+        count += c->pending - (c->waits && !c->cancelled);
+    return count;
+}
+
 bool txn_clients_idle(void)
 {
-    FOR_CLIENTS (c)
-        if (c->pending > (c->waits && !c->cancelled))
-            return false;
-    return true;
+    return txn_clients_unanswered() == 0;
 }
 
 static bool last_is_idle(void)

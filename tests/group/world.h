@@ -458,6 +458,7 @@ void sharding_step(void);
 /* Shard the database, if the attempts during the faults have not. The cluster is healthy. */
 void sharding_finish(void);
 void txn_clients_step(uint32_t client);
+uint32_t txn_clients_unanswered(void); /* without those that wait for a key */
 bool txn_clients_idle(void);
 /* In an iteration of the worker: each of its clients that can sends a SET of its own key. */
 void txn_clients_write_strings(const struct worker *w);
