@@ -336,7 +336,8 @@ void clients_reply(struct worker *w, uint64_t token, int status, struct slice re
     if (c->connection != op->connection || c->worker != w || op->number < c->last_answered ||
         (op->number < w->last_answered[op->database]))
         world_fail("replies: %s is answered out of order", history_describe(op));
-    c->last_answered = op->number;
+    if (status != -ERR_NOMEM)
+        c->last_answered = op->number;
     /* A transaction whose watch has failed has only read. */
     if (world.profile.cold == 0 && op->writes && !slice_equal(reply, slice_str("*-1\r\n")))
         w->last_answered[op->database] = op->number;

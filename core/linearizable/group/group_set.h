@@ -77,7 +77,8 @@ struct group_set_host {
      *   -ERR_UNKNOWN      a write without an answer in time: it may have taken effect, or still do so
      *   -ERR_UNAVAILABLE  it had no effect: no leader with a majority answered in time
      *   -ERR_DISKFULL     it had no effect: the leader's disk is full
-     *   -ERR_NOMEM        it had no effect: the leader has no memory for it
+     *   -ERR_NOMEM        it had no effect: the leader has no memory for it, or this worker has none to queue it for
+     *                     another attempt. The latter outcome may pass those of earlier requests
      *   -ERR_REROUTE      it had no effect: it was not routed, and the database has just got more shards
      * The outcome of a request with GROUP_BLOCKS comes in no order, and there are three more statuses:
      *   GROUP_WAITS       not the outcome: it waits; `reply` is its timeout in ms (8 bytes, little-endian)
