@@ -332,6 +332,11 @@ bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key)
     return s->key[key].pages != NULL && s->key[key].pages->damaged >> node & 1;
 }
 
+bool pages_has_trees(struct sim *s, unsigned node, unsigned key)
+{
+    return s->key[key].pages != NULL && traverse(s, node, key, NULL).has_trees;
+}
+
 bool pages_are_missing(struct sim *s, unsigned node, unsigned key)
 {
     return pages_were_damaged(s, node, key) && traverse(s, node, key, NULL).incomplete;

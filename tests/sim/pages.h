@@ -34,6 +34,7 @@ void pages_await_releases(struct sim *s);
 /* Lose one page, if there is any. */
 bool pages_damage(struct sim *s, unsigned node, unsigned key);
 bool pages_were_damaged(const struct sim *s, unsigned node, unsigned key);
+bool pages_has_trees(struct sim *s, unsigned node, unsigned key);
 /* Does the node's object reach a page that it has lost? */
 bool pages_are_missing(struct sim *s, unsigned node, unsigned key);
 /* Start the repair of each key that lacks a root page, as workers/available/replica/root_check.h does after damage. */

@@ -80,9 +80,22 @@ static bool has_marker(const struct sim *s, unsigned key, uint32_t nodes)
     return false;
 }
 
-/* The requests that fallbacks alone may refuse. */
-static bool needs_primary(const struct sim *s, const struct request *r, int status, uint32_t well)
+/* A fallback pulls from the coordinator and the primaries, so a blocking read cannot give it another fallback's pages. */
+static bool repairs_large(struct sim *s, const struct request *r, uint32_t nodes)
 {
+    if (!s->rule[s->key[r->key].strict].blocking_repair || (r->is_write && !reads_first(s, r)))
+        return false;
+    for (unsigned n = 0; n < s->nodes; n++)
+        if (nodes >> n & 1 && pages_has_trees(s, n, r->key))
+            return true;
+    return false;
+}
+
+/* The requests that fallbacks alone may refuse. */
+static bool needs_primary(struct sim *s, const struct request *r, int status, uint32_t well)
+{
+    if (status == -ERR_NOQUORUM && repairs_large(s, r, well))
+        return true;
     /* A fallback does not answer for the only replica of a key while that is out of sync. */
     if (status != -ERR_NOPRIMARIES)
         return s->key[r->key].n == 1 && status == -ERR_NOTWHOLE;
