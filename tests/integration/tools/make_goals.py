@@ -26,7 +26,7 @@ scratch = tempfile.TemporaryDirectory(prefix="cw-")
 with open(os.path.join(scratch.name, "Makefile"), "w") as f:
     f.write(MAKEFILE)
 test_all = runpy.run_path(os.path.join(ROOT, "scripts", "test-all"))
-Campaign, Need = test_all["Campaign"], test_all["Need"]
+Campaign, Lane, Need = test_all["Campaign"], test_all["Lane"], test_all["Need"]
 
 
 def progress(goal, stdout=subprocess.PIPE):
@@ -48,7 +48,8 @@ class Clone:
         self.root = tempfile.mkdtemp(dir=scratch.name)
         self.sh("git init -q; mkdir scripts build; echo build > .gitignore")
         self.script = runpy.run_path(shutil.copy(os.path.join(ROOT, "scripts", "test-all"), f"{self.root}/scripts"))
-        self.script["CAMPAIGNS"][:] = [Campaign(name, f"[ ! -e build/{name} ] || . build/{name}") for name in "abc"]
+        self.script["CAMPAIGNS"][:] = [self.script["Campaign"](name, f"[ ! -e build/{name} ] || . build/{name}")
+                                       for name in "abc"]
         self.first = self.commit()
 
     def sh(self, command):
@@ -128,22 +129,25 @@ def an_interrupted_run_resumes_and_a_named_campaign_runs_again():
 
 
 @case
-def pure_campaigns_run_at_idle_priority_beside_the_others():
-    pipe = os.path.join(scratch.name, "pipe")
-    os.mkfifo(pipe)
-    status, rows = run_all(Campaign("timed", f"timeout 600 cat {pipe}"),
-                           Campaign("pure", f"chrt -p $$ | grep -o SCHED_IDLE > {pipe}", pure=True),
-                           Campaign("bad", "exit 1", pure=True))
-    equal((status, rows[0], [row[1] for row in rows[1:]]), (1, ("timed", "passed", "SCHED_IDLE"), ["passed", "FAILED"]))
+def lanes_run_at_once_and_one_at_idle_priority():
+    for lane, policy in (Lane.SIDE, "SCHED_OTHER"), (Lane.IDLE, "SCHED_IDLE"):
+        pipe = os.path.join(scratch.name, policy)
+        os.mkfifo(pipe)
+        status, rows = run_all(Campaign("main", f"timeout 600 cat {pipe}"),
+                               Campaign("other", f"chrt -p $$ | grep -o 'SCHED_[A-Z]*' > {pipe}", lane=lane),
+                               Campaign("bad", "exit 1", lane=lane))
+        equal((status, rows[0], [row[1] for row in rows[1:]]), (1, ("main", "passed", policy), ["passed", "FAILED"]))
 
 
 @case
-def an_interruption_stops_a_pure_campaign():
+def an_interruption_stops_the_other_lanes():
     signal.signal(signal.SIGINT, signal.default_int_handler)
     lock = os.path.join(scratch.name, "lock")
-    status, rows = run_all(Campaign("pure", f"flock {lock} sh -c 'kill -INT {os.getpid()}; sleep 3000'", pure=True))
-    equal((status, rows), (1, [("pure", "pending", "interrupted")]))
-    equal(subprocess.run(["flock", "--timeout", "600", lock, "true"]).returncode, 0)
+    command = f"flock {lock} sh -c 'kill -INT {os.getpid()}; sleep 3000'"
+    for lane in Lane.SIDE, Lane.IDLE:
+        status, rows = run_all(Campaign("other", command, lane=lane))
+        equal((status, rows), (1, [("other", "pending", "interrupted")]))
+        equal(subprocess.run(["flock", "--timeout", "600", lock, "true"]).returncode, 0)
 
 
 @case
