@@ -289,6 +289,8 @@ int disk_drop(struct worker *w, unsigned key, uint64_t *lsn)
     if (key < w->sim->keys && pages_are_missing(w->sim, w->node, key)) {
         d->mended_us[key] = w->sim->now;
         blob_set(&d->flushed[key], NULL); /* store_witness_dot() flushes before the next exchange */
+        blob_set(&d->live.given[key], NULL);
+        blob_set(&d->durable.given[key], NULL);
     }
     pages_note_purge(w->sim, w->node, key);
     if (d->dirty_ms[key] == 0)
