@@ -807,6 +807,28 @@ static unsigned count_surplus(const struct sim *s)
     return count;
 }
 
+/* Anti-entropy covers all primaries of a partition, also for a key with fewer replicas. One of the others may have been
+ * a fallback for a node that has left since. */
+static bool copy_from_further_primaries(struct sim *s)
+{
+    bool copies = false;
+
+    for (unsigned k = 0; !s->repair && k < s->keys; k++) {
+        const struct ring_walk *walk = &s->node[s->reference].index.walk[s->key[k].partition];
+
+        for (unsigned i = s->key[k].n; i < walk->primaries; i++) {
+            const struct image *from = &s->node[walk->member[i]].disk.live;
+
+            if (from->object[k] == NULL || from->damaged[k] != SOUND ||
+                oracle_covers(s, k, from->object[k], s->node[walk->member[0]].disk.live.object[k]))
+                continue;
+            begin_copy(s, walk->member[i], walk->member[0], s->key[k].partition);
+            copies = true;
+        }
+    }
+    return copies;
+}
+
 static void say_where_it_stands(struct sim *s)
 {
     for (unsigned n = 0; n < s->nodes; n++) {
@@ -846,6 +868,8 @@ void ring_settle(struct sim *s)
             sim_fail(s, "%u partitions are left where they do not belong", count_surplus(s));
         sim_run_until(s, s->now + SEC(1));
     }
+    for (int second = 0; second < PATIENCE && copy_from_further_primaries(s); second++)
+        sim_run_until(s, s->now + SEC(1));
     if (s->options.log)
         printf("ring: %u commits, %u superseded, %u completions seen, %u surplus partitions gone\n",
                s->ring->commits, s->ring->superseded, s->ring->completions, s->ring->handed_over);
