@@ -90,10 +90,14 @@ uint64_t shard_turn(struct group_set *s)
         shard_wait_turn(all);
     if (all->first_with_queue != NULL)
         shard_route_turn(all);
+    while (all->pausing.first != NULL && s->now_ms > all->paused_ms)
+        shard_txn_make_ready(all->pausing.first);
     if (all->ready.first != NULL)
         shard_txn_turn(all);
     uint64_t due_ms = all->split_count > 0 ? shard_split_turn(all) : GROUP_NEVER;
 
+    if (all->pausing.first != NULL)
+        due_ms = group_min(due_ms, all->paused_ms + 1);
     if (all->repair_count > 0)
         due_ms = group_min(due_ms, shard_repair_turn(all));
     if (all->inquires)

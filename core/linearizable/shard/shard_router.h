@@ -23,7 +23,8 @@ struct shard_router {
 
     /* shard_txn.c */
     struct hashmap txns; /* by serial */
-    struct shard_txn_list ready, awaiting_runner;
+    struct shard_txn_list ready, awaiting_runner, pausing;
+    uint64_t paused_ms; /* the pausing ones are ready after this millisecond */
     struct shard_txn *runners[GROUP_RUNNERS];
     uint32_t unanswered;                   /* transactions that have yet to call `ended` */
     size_t request_bytes[LIMIT_DATABASES]; /* of their requests */

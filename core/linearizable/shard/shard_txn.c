@@ -442,6 +442,11 @@ static void restart(struct shard_txn *t)
         t->age_ms = s->wall_ms;
     note_event(t, GROUP_EVENT_RESTARTS);
     probe(t);
+    /* A leader in this worker refuses it at once, for as long as an older transaction has the room that it needs. */
+    if (t->restarts > RESTARTS_MOST) {
+        shard_txn_enlist(t, &t->all->pausing);
+        t->all->paused_ms = s->now_ms;
+    }
 }
 
 /* Executing. */
