@@ -130,13 +130,19 @@ def an_interrupted_run_resumes_and_a_named_campaign_runs_again():
 
 @case
 def lanes_run_at_once_and_one_at_idle_priority():
-    for lane, policy in (Lane.SIDE, "SCHED_OTHER"), (Lane.IDLE, "SCHED_IDLE"):
+    for own, lane, policy in (Lane.FIRST, Lane.SECOND, "SCHED_OTHER"), (Lane.MAIN, Lane.IDLE, "SCHED_IDLE"):
         pipe = os.path.join(scratch.name, policy)
         os.mkfifo(pipe)
-        status, rows = run_all(Campaign("main", f"timeout 600 cat {pipe}"),
+        status, rows = run_all(Campaign("main", f"timeout 600 cat {pipe}", lane=own),
                                Campaign("other", f"chrt -p $$ | grep -o 'SCHED_[A-Z]*' > {pipe}", lane=lane),
                                Campaign("bad", "exit 1", lane=lane))
         equal((status, rows[0], [row[1] for row in rows[1:]]), (1, ("main", "passed", policy), ["passed", "FAILED"]))
+
+
+@case
+def the_main_lane_waits_for_the_second():
+    done = os.path.join(scratch.name, "done")
+    equal(run_all(Campaign("main", f"test -e {done}"), Campaign("other", f"sleep 1; > {done}", lane=Lane.SECOND))[0], 0)
 
 
 @case
@@ -144,7 +150,7 @@ def an_interruption_stops_the_other_lanes():
     signal.signal(signal.SIGINT, signal.default_int_handler)
     lock = os.path.join(scratch.name, "lock")
     command = f"flock {lock} sh -c 'kill -INT {os.getpid()}; sleep 3000'"
-    for lane in Lane.SIDE, Lane.IDLE:
+    for lane in Lane.SECOND, Lane.IDLE:
         status, rows = run_all(Campaign("other", command, lane=lane))
         equal((status, rows), (1, [("other", "pending", "interrupted")]))
         equal(subprocess.run(["flock", "--timeout", "600", lock, "true"]).returncode, 0)
