@@ -28,16 +28,27 @@ def await_rebuild(keys):
     eventually("the rebuild", lambda: worker(2)["store_keys"] == keys and worker(2)["store_not_whole"] == 0)
 
 
+def repair(k):
+    return cluster.dump(k, "repair")["repair"]["counters"]
+
+
+def rebuild_by_pulls():
+    """Node 1 can begin an exchange before node 2 knows what it lacks. It then pushes that partition's rows."""
+    pushed = repair(1)["repair_keys_mended"]
+    wipe_and_start()
+    await_rebuild(KEYS)
+    time.sleep(1.5)  # the counters are published once a second
+    return repair(1)["repair_keys_mended"] == pushed
+
+
 @case
 def rows_stay_compressed_and_pass_the_journal():
     with cluster.redis(1) as r:
         r.pipeline([("SET", key, value, "EX", 100000) for key, value in values.items()], window=50)
     eventually("the flushes", lambda: worker(1)["store_keys"] == KEYS)
-    wipe_and_start()
-    await_rebuild(KEYS)
+    assert any(rebuild_by_pulls() for _ in range(3)), "node 1 has pushed rows in each rebuild"
     size = sum(map(len, values.values()))
-    time.sleep(1.5)  # the counter is published once a second
-    received = cluster.dump(2, "repair")["repair"]["counters"]["repair_bytes_in"]
+    received = repair(2)["repair_bytes_in"]
     assert received < size / 2, f"{received} bytes for {size}"
     assert worker(2)["store_journal_written"] < size / 10, worker(2)
 
