@@ -10,7 +10,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from lib import BUILD, case, equal, eventually, finish
+from lib import BUILD, Error, case, equal, eventually, finish
 from lib_founding import DATABASES, SETTINGS, call, replicas, voter_ids, wait_for_voters
 from lib_node import Node, make_nodes, stop_all, wipe_all
 
@@ -82,6 +82,15 @@ def everyone_reads(value: str) -> None:
     for node in nodes:
         eventually(f"{node.name} reads {value}",
                    lambda: all(call(node, "GET", key, database=0) == value.encode() for key in KEYS))
+
+
+def read_all_replicas(key: str) -> str:
+    """Empty while one of them does not answer."""
+    try:
+        return repr(call(db1, "CW.GET", key, "R", 3, database=0))
+    except Error as error:
+        assert str(error).startswith("NOQUORUM"), error
+        return ""
 
 
 def recovers(node: Node, before: set[str]) -> None:
@@ -165,7 +174,7 @@ def writes_that_precede_every_answer_are_kept() -> None:
     start(db1, db2)
     recovers(db3, before)
     for key in KEYS:
-        eventually(f"{key} has the write", lambda: "'alone'" in repr(call(db1, "CW.GET", key, "R", 3, database=0)))
+        eventually(f"{key} has the write", lambda: "'alone'" in read_all_replicas(key))
 
 
 @case
