@@ -323,7 +323,7 @@ asan:
 	@$(MAKE) --no-print-directory -j2 SAN=address,undefined all
 
 test-asan: asan
-	@scripts/test build/address-undefined unit sim integration
+	@scripts/test build/address-undefined unit sim integration $(WITHOUT:%=--without %)
 
 test-asan-units:
 	@$(MAKE) --no-print-directory -j2 SAN=address,undefined test-units
