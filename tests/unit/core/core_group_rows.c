@@ -680,7 +680,8 @@ static void the_keys_of_a_request_are_guessed_from_any_prefix_of_it(void **state
 static void a_message_has_fixed_bytes_and_no_prefix_of_it_is_valid(void **state)
 {
     static const uint8_t bytes[] = {37, 7, 0xac, 2, 15, 1, 2, 3, 2, 'h', 'i', 4};
-    struct group_msg m = {GROUP_MSG_ANSWER, .u.ANSWER = {300, 15, 1, 2, 3, slice_str("hi"), 4, 0}};
+    struct group_msg m = {GROUP_MSG_ANSWER,
+                          .u.ANSWER = {300, 15, 1, 2, 3, slice_str("hi"), 4, .shard_bits = 0}};
     struct buf out = {0};
 
     (void)state;
