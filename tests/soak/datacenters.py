@@ -20,6 +20,7 @@ CONNECTED_S = (0.2, 3, 10, 30)
 FIRST_CUT_S = 5
 PROBED_SHARE = 0.5  # of the later cuts. The others end amid the faults of nodes.
 SOCKET_TIMEOUT_S = 15
+WAITS, ENDS_WAIT = "until the other data centres have said", "no longer waits for the other data centres"
 CAUGHT_UP = {"cut_off": "0", "backlog_objects": "0", "backlog_overflowed": "0"}
 
 
@@ -86,6 +87,8 @@ class Wan:
                 if database == 0 or self.homes[database] == self.nodes.datacenter_of[k]}
 
         def unserved() -> dict[tuple[int, int], str]:
+            for k in {k for k, _ in left}:
+                self.end_failover_check(k)
             for place in list(left):
                 left[place] = self.failure(*place)
                 if not left[place]:
@@ -95,6 +98,13 @@ class Wan:
 
         for (k, database), failure in wait(unserved).items():
             self.report.violation("no service", f"node {k} does not serve database {database} during a cut: {failure}")
+
+    def end_failover_check(self, k: int) -> None:
+        """A data centre that has restarted as a whole waits for the other, until an operator rules a failover out."""
+        log = self.nodes.log(k)
+        if log.rfind(WAITS) > log.rfind(ENDS_WAIT):
+            self.nodes.run_tool("cluster", "stop-waiting", at=k)
+            self.report.count("failover check ended by hand")
 
     def failure(self, k: int, database: int) -> str:
         token = b"%d" % next(self.serial)
