@@ -157,7 +157,7 @@ help:
 	@echo 'make docs          install missing packages, build the manual as a site with search into build/docs'
 	@echo 'make test-docs     test that site and its search in Chromium'
 	@echo 'make lint          check formatting, includes and linked symbols; run clang-tidy, flake8, mypy, ShellCheck and ESLint'
-	@echo 'make lint-deep     run the deep analysis of clang-tidy on all files, and not only on those that changed last'
+	@echo 'make lint-deep     run the deep analysis of clang-tidy on the whole product, and not only on the files that changed last'
 	@echo 'make sim           run the simulator over SEEDS=A-B (default $(SEEDS))'
 	@echo 'make seeds         run new seeds in random modes for DURATION seconds (default 60); SIM=mergeable selects a simulator'
 	@echo 'make crash         test the storage engine against STATES=N power cuts (default $(STATES))'
@@ -290,6 +290,7 @@ ci-builds: releases
 	@$(MAKE) --no-print-directory -j2 WERROR= SAN=address,undefined chosen-units \
 	  LDFLAGS='$(if $(shell command -v ld.gold),-fuse-ld=gold) $(LDFLAGS)'
 
+test-all: export DEBUG_INFO = -g1
 test-all: deps
 	@$(MAKE) --no-print-directory -j2 all
 	@scripts/test-all $(SINCE:%=--since %) $(CAMPAIGNS)
@@ -322,8 +323,11 @@ test-units: chosen-units
 asan:
 	@$(MAKE) --no-print-directory -j2 SAN=address,undefined all
 
+# THIRD=1 keeps a third of the scripts of make check. The version chooses it, so a run after a fix takes the same third.
+OTHER_THIRDS = $(shell scripts/test check --list | awk '/^integration/ && ++n % 3 != $(word 2,$(subst ., ,$(VERSION))) % 3')
+
 test-asan: asan
-	@scripts/test build/address-undefined unit sim integration $(WITHOUT:%=--without %)
+	@scripts/test build/address-undefined unit sim integration $(addprefix --without ,$(WITHOUT) $(if $(THIRD),$(OTHER_THIRDS)))
 
 test-asan-units:
 	@$(MAKE) --no-print-directory -j2 SAN=address,undefined test-units
