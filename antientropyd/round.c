@@ -223,13 +223,15 @@ static bool can_wait(const struct antientropyd *a, uint32_t p, const struct vnod
            since + patience > clock_wall_ms();
 }
 
-/* Begin what is due of one partition. false: no more can be begun now. */
+/* Begin what is due of one partition. false: no more can be begun now. The peers take turns: if the other partitions take
+ * longer than a backoff, a peer that refuses is always due again. */
 static bool begin_due(struct antientropyd *a, uint32_t p, uint64_t now)
 {
     struct vnode_info *v = &a->vnodes.info[p];
     bool alone = true;
 
-    for (uint8_t i = 0; i < v->peer_count; i++) {
+    for (uint8_t n = 0, first = v->next_peer; n < v->peer_count; n++) {
+        uint8_t i = (first + n) % v->peer_count;
         struct vnode_peer *peer = &v->peer[i];
         uint16_t member = ring_find(&a->view, &peer->id);
 
@@ -254,7 +256,9 @@ static bool begin_due(struct antientropyd *a, uint32_t p, uint64_t now)
         if (rc == -ERR_AGAIN)
             continue; /* the partition is at work with another */
         peer->busy = rc == 0;
-        if (rc != 0)
+        if (rc == 0)
+            v->next_peer = i + 1;
+        else
             peer->due_us = now + AGAIN_US;
     }
     if (alone && (a->view.self != RING_NO_OWNER && ring_keeps(&a->index, p, a->view.self)))

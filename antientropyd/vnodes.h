@@ -43,6 +43,7 @@ struct vnode_info {
     uint8_t verify_page[PAGE_KEY]; /* the next collection page to verify */
     struct incoming incoming;
     uint8_t peer_count;
+    uint8_t next_peer; /* the first to be considered for the next exchange */
     struct vnode_peer peer[2 * LIMIT_REPLICAS];
 };
 
