@@ -7,8 +7,8 @@
 
 #include <stdint.h>
 
-#define PROTOCOL_OLDEST 9 /* that this build speaks: the newest of the last release */
-#define PROTOCOL_NEWEST 10
+#define PROTOCOL_OLDEST 9 /* that this build speaks */
+#define PROTOCOL_NEWEST 11
 
 /* The first version in which every member says which partitions it stores, before tombstones are purged. */
 #define PROTOCOL_CENSUS 10

@@ -8,7 +8,8 @@ RELEASE_6 := 347237b
 RELEASE_7 := 8f7a61e
 RELEASE_8 := 1cd680e
 RELEASE_9 := 80946d99
-RELEASES  := 2 3 4 5 6 7 8 9
+RELEASE_10 := 611e4424
+RELEASES  := 2 3 4 5 6 7 8 9 10
 
 # The releases to build and test: some of these numbers, "last", "recent" for the last two, or "all".
 UPGRADE_FROM ?= all

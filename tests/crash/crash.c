@@ -125,7 +125,7 @@ static struct store *open_store(const char *dir, const char *boot)
             store_close(s);
             return NULL;
         }
-    store_set_protocol(s, has_runs ? PROTOCOL_NEWEST : PROTOCOL_NEWEST - 1);
+    store_set_protocol(s, has_runs ? PROTOCOL_NEWEST : PROTOCOL_OLDEST);
     store_set_compaction(s, &(struct compaction_conf){.min_free_bytes = 4096, .step_bytes = 4096});
     return s;
 }

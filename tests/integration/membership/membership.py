@@ -63,7 +63,7 @@ def the_status_shows_the_members_at_any_node():
     for k in (1, 2, 3):
         s = status(k)
         equal([m["name"] for m in s["members"]], ["node1", "node2", "node3"])
-        equal((s["changing"], s["protocol"], s["staged"], s["lost"]), (False, 10, [], []))
+        equal((s["changing"], s["protocol"], s["staged"], s["lost"]), (False, 11, [], []))
     code, text = cluster.clockwise(2, "status")
     equal(code, 0)
     assert "node2 (this node)" in text and "no ring change" in text, text

@@ -8,7 +8,7 @@ import os
 from lib import Cluster, Error, alive, case, equal, eventually, finish
 
 KEYS = 300
-OLDEST, NEWEST = 9, 10
+OLDEST, NEWEST = 9, 11
 OLD, NODES = 2, (1, 2, 3)
 cluster = Cluster(nodes=3, workers=1, spare=1, options=[
     "suspicion_timeout=1s", "probe_interval=200ms", "storage.flush_age=200ms", "limits.repair_interval=1s",

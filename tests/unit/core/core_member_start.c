@@ -28,7 +28,7 @@ static void test_upgrade_is_saved(void **state)
     kit_start_all(&k, 3);
     kit_run(&k, 10 * SECOND, NULL, NULL);
     k.node[0].m.host.changed = note_protocol;
-    for (uint8_t version = PROTOCOL_NEWEST - 1; version <= PROTOCOL_NEWEST; version++) {
+    for (uint8_t version = PROTOCOL_OLDEST; version <= PROTOCOL_NEWEST; version++) {
         k.node[1].self.protocol_oldest = PROTOCOL_OLDEST;
         k.node[1].self.protocol = version;
         kit_boot(&k, 1);

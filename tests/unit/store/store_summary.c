@@ -58,7 +58,7 @@ static int tear_down(void **state)
 static void open_store(void)
 {
     store = kit_open_conf(&conf);
-    store_set_protocol(store, PROTOCOL_NEWEST - 1);
+    store_set_protocol(store, PROTOCOL_OLDEST);
 }
 
 /* A replay would hide what the file holds. */
