@@ -22,6 +22,8 @@ RUN groupadd --gid 7379 clockwise \
 ENV STATE_DIRECTORY=/var/lib/clockwise/main RUNTIME_DIRECTORY=/dev/shm/clockwise TMPDIR=/var/lib/clockwise
 USER 7379:7379
 VOLUME /var/lib/clockwise
+# Redis's own configuration file has "dir ./".
+WORKDIR /var/lib/clockwise
 EXPOSE 7378 7379
 # Exit status 1 means DEGRADED: the node still serves. The password in the environment may be outdated.
 HEALTHCHECK --interval=10s --start-period=60s CMD \

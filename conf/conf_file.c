@@ -399,7 +399,7 @@ static int read_file(struct loading *l)
     close(fd);
     if (fault != NULL) {
         fail(l, 0, "%s", fault);
-    } else if (l->flags != NULL && conf_redis_has_format((char *)buf_head(&text))) {
+    } else if (l->flags != NULL && conf_redis_has_format(l->path, (char *)buf_head(&text))) {
         l->redis_text = text;
         return 0;
     } else {

@@ -3,10 +3,13 @@
 
 #include "base/err.h"
 #include "base/log.h"
+#include "base/mac.h"
+#include "base/number.h"
 #include "base/paths.h"
 #include "base/rand.h"
 #include "base/words.h"
 #include "conf/conf_redis.h"
+#include "conf/text.h"
 #include "conf/value.h"
 
 #include <ctype.h>
@@ -74,26 +77,82 @@ static bool has_type(int key, const char *types)
     return amount_find_word(types, type, strlen(type)) >= 0;
 }
 
+static bool is_relative_path(int slot, const char *value)
+{
+    bool is_path = slot == CONF_FLAGS_LOGFILE || slot == CONF_FLAGS_PIDFILE ||
+                   has_type(slot, getenv("CREDENTIALS_DIRECTORY") ? "PATH" : "PATH|SECRET_FILE");
+
+    return is_path && strchr("/~", value[0]) == nullptr;
+}
+
+/* Replace *out by a copy of the value. A relative path starts at `dir`, or without one at the working directory. Returns nullptr,
+ * or what is wrong. */
+static const char *copy_value(int slot, const char *dir, const char *value, char **out)
+{
+    char cwd[PATH_MAX], *copy;
+
+    if (!is_relative_path(slot, value))
+        dir = "";
+    else if (dir == nullptr && (dir = getcwd(cwd, sizeof cwd)) == nullptr)
+        return "the working directory is gone";
+    bool needs_slash = dir[0] != 0 && dir[strlen(dir) - 1] != '/';
+
+    if (asprintf(&copy, "%s%s%s", dir, needs_slash ? "/" : "", value) < 0)
+        return "out of memory";
+    free(*out);
+    *out = copy;
+    return nullptr;
+}
+
 static int store(struct conf_flags *f, int key, const char *name, const char *value,
                  const struct conf_source *source, char error[CONF_ERROR])
 {
-    bool is_path = has_type(key, getenv("CREDENTIALS_DIRECTORY") ? "PATH" : "PATH|SECRET_FILE");
-    char cwd[PATH_MAX] = "";
+    bool is_in_file = source->line != 0;
     size_t len = strlen(value);
+    const char *fault;
 
-    if (source->line != 0 && f->value[key] != NULL && f->source[key].line == 0)
+    /* Redis changes its working directory at each `dir`. */
+    if (is_in_file && key == CONF_node_data_dir) {
+        if ((fault = copy_value(key, f->file_dir, value, &f->file_dir)) != nullptr)
+            return conf_refuse(error, "--%s: %s", name, fault);
+    }
+    if (is_in_file && f->value[key] != NULL && f->source[key].line == 0)
         return 0;
     /* The children read the value from a line of the effective file. */
     if (len > 0 && (strpbrk(value, "\r\n\t\v\f") || value[0] == ' ' || value[len - 1] == ' '))
         return conf_refuse(error, "--%s: the value has a line break or stray blanks", name);
-    if (is_path && strchr("/~", value[0]) == NULL && getcwd(cwd, sizeof cwd) == NULL)
-        return conf_refuse(error, "--%s: the working directory is gone", name);
-    free(f->value[key]);
-    if (asprintf(&f->value[key], "%s%s%s", cwd, strlen(cwd) > 1 ? "/" : "", value) < 0)
-        return conf_refuse(error, "out of memory");
+    if (is_in_file && key == CONF_node_data_dir)
+        value = f->file_dir;
+    /* A later `dir` still moves the other paths of a file. */
+    if ((fault = copy_value(key, is_in_file ? "" : nullptr, value, &f->value[key])) != nullptr)
+        return conf_refuse(error, "--%s: %s", name, fault);
     snprintf(f->name[key], LIMIT_NAME, "%s", name);
     f->source[key] = *source;
     return 0;
+}
+
+int conf_flags_resolve_paths(struct conf_flags *f, char error[CONF_ERROR])
+{
+    for (int i = 0; i < CONF_FLAGS_SLOTS; i++) {
+        const char *fault = f->value[i] != nullptr ? copy_value(i, f->value[CONF_node_data_dir],
+                                                                f->value[i], &f->value[i])
+                                                   : nullptr;
+
+        if (fault != nullptr)
+            return conf_refuse(error, "%s%s: %s", f->source[i].place, f->name[i], fault);
+    }
+    return 0;
+}
+
+/* The key requirepass also takes a hash, but Redis does not. So a password of that form is replaced by its own hash. */
+static void keep_password_literal(char password[CONF_VALUE])
+{
+    uint8_t hash[MAC_BYTES];
+
+    if (!conf_text_is_hash(password))
+        return;
+    mac_sha256(slice_str(password), hash);
+    number_format_hex(slice_of(hash, sizeof hash), password + 1);
 }
 
 /* Values such as -1, and optional addresses such as -::1 and -fd00::1, are no options. */
@@ -227,6 +286,8 @@ static int take_flag(struct conf_flags *f, const char *name, char **args,
         return key;
     if (v.words > 1 ? !has_type(key, "HOSTS|ENDPOINTS") : v.len == 0 && key == CONF_node_data_dir)
         return conf_refuse(error, "--%s takes one value", name);
+    if (key == CONF_security_requirepass && source->line != 0)
+        keep_password_literal(v.text);
     return store(f, key, name, v.text, source, error);
 }
 
@@ -333,16 +394,24 @@ int conf_flags_apply(const struct conf_flags *f, struct conf *c, char error[CONF
 
 void conf_flags_declare(const struct conf_flags *f, struct conf *c)
 {
-    for (unsigned i = CONF_FLAGS_MAXMEMORY; i < CONF_FLAGS_SLOTS; i++) {
-        enum data_config_key key = data_config_find(slice_str(f->name[i]));
+    constexpr uint32_t both_keys = 1u << DATA_CONFIG_MAXMEMORY | 1u << DATA_CONFIG_POLICY;
 
-        if (f->value[i] != NULL && conf_database_fault(c, 0) != NULL) {
-            log_notice("--%s has no effect: use CONFIG SET once in each database that is a cache, "
-                       "a [database N] section, or --profile redis",
-                       f->name[i]);
-        } else if (f->value[i] != NULL) {
-            data_config_parse(&c->database[0].config, key, slice_str(f->value[i]));
-            c->database[0].keys |= 1u << key;
+    if (f->value[CONF_FLAGS_MAXMEMORY] != nullptr && conf_database_fault(c, 0) != nullptr)
+        log_notice("--maxmemory has no effect on database 0, which is available and cannot be a "
+                   "cache: see --profile redis");
+    for (uint32_t database = 0; database < LIMIT_DATABASES; database++) {
+        struct conf_database *section = &c->database[database];
+
+        if (conf_database_fault(c, database) != nullptr ||
+            (database > 0 && section->keys & both_keys))
+            continue;
+        for (unsigned i = CONF_FLAGS_MAXMEMORY; i < CONF_FLAGS_SLOTS; i++) {
+            if (f->value[i] == nullptr)
+                continue;
+            enum data_config_key key = data_config_find(slice_str(f->name[i]));
+
+            data_config_parse(&section->config, key, slice_str(f->value[i]));
+            section->keys |= 1u << key;
         }
     }
 }

@@ -37,6 +37,7 @@ struct conf_flags {
     struct conf_source source[CONF_FLAGS_SLOTS];
     unsigned count; /* on the command line, with those that have no effect */
     char random_secret[CONF_SECRET];
+    char *file_dir; /* the latest `dir` of the files, even if a flag overrides it; or NULL */
 };
 
 /* Empty if it is not given. Valid until the configuration is loaded again. */
@@ -55,12 +56,16 @@ int conf_flags_take(struct conf_flags *f, int *argc, char **argv, const struct o
 int conf_flags_take_line(struct conf_flags *f, char *line, const struct conf_source *source,
                          char error[CONF_ERROR]);
 
+/* Call it after the last line. As in Redis, the relative paths of files start at the last `dir`. 0, or -ERR_INVAL with an error. */
+[[nodiscard]] int conf_flags_resolve_paths(struct conf_flags *f, char error[CONF_ERROR]);
+
 /* conf_directives.c: replace the settings of files with those of `text` and of --include. `text` is empty, or the content of the
  * redis.conf at `path`, and is freed. 0, or -ERR_INVAL with "file:line: reason". Blocks. */
 int conf_flags_read(struct conf_flags *f, const char *path, struct buf *text,
                     char error[CONF_ERROR]);
 
-/* Add --maxmemory and --maxmemory-policy to [database 0], or log that they have no effect. Call it once db0_mode is resolved. */
+/* Add --maxmemory and --maxmemory-policy to the section of each linearizable database. Databases from 1 on are left out if their
+ * section has one of the two. Call it once db0_mode is resolved. */
 void conf_flags_declare(const struct conf_flags *f, struct conf *c);
 
 /* Set the keys, over those of the file. 0, or -ERR_INVAL with "--flag: reason". */

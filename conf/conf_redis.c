@@ -29,7 +29,7 @@ enum form {
     TLS_PORT,
     PASSWORD,
     NO_KEY,
-    DATABASE, /* a setting of database 0 */
+    DATABASE, /* a setting of each database */
     REFUSED   /* it would be unsafe to ignore, unless its syntax below matches */
 };
 
@@ -69,7 +69,8 @@ static const struct rule {
     {"tracking-table-max-keys", AS_IS, CONF_limits_tracking_table_max_keys, NULL},
     {"stream-node-max-entries", AS_IS, CONF_limits_stream_node_max_entries, NULL},
     {"hll-sparse-max-bytes", AS_IS, CONF_limits_hll_sparse_max, NULL},
-    {"maxmemory|maxmemory-policy", DATABASE, 0, NULL},
+    {"maxmemory|maxmemory-policy", DATABASE, 0,
+     "repeat it in a [database N] section for each other database that is a cache"},
     {"slowlog-log-slower-than|slowlog-max-len|latency-monitor-threshold", NO_KEY, 0,
      "use CONFIG SET after each start"},
     {"dir", NO_KEY, 0,
@@ -236,9 +237,10 @@ static bool read_line(struct translation *t, char *line)
     return rule != NULL && *value != '=';
 }
 
-/* Returns whether the text has Redis's format. */
-static bool read_lines(struct translation *t, char *text)
+/* Returns whether the file has Redis's format. */
+static bool read_lines(struct translation *t, const char *path, char *text)
 {
+    const char *slash = strrchr(path, '/'), *name = slash != nullptr ? slash + 1 : path;
     bool known = false;
 
     for (char *line; (line = strsep(&text, "\r\n")) != NULL;) {
@@ -248,7 +250,8 @@ static bool read_lines(struct translation *t, char *text)
         if (*line != 0 && *line != '#')
             known |= read_line(t, line);
     }
-    return known;
+    return known || (t->count + t->skipped == 0 &&
+                     amount_find_word("redis.conf|valkey.conf", name, strlen(name)) >= 0);
 }
 
 static void convert_addresses(const char *list, char out[VALUE_BYTES])
@@ -386,11 +389,11 @@ static void print_others(const struct translation *t, FILE *out)
         fprintf(out, "# Lines that were not understood, and may hold a secret: %u\n", t->skipped);
 }
 
-bool conf_redis_has_format(const char *text)
+bool conf_redis_has_format(const char *path, const char *text)
 {
     struct translation *t = calloc(1, sizeof *t);
     char *copy = strdup(text);
-    bool is_redis = t != NULL && copy != NULL && read_lines(t, copy);
+    bool is_redis = t != NULL && copy != NULL && read_lines(t, path, copy);
 
     free(copy);
     free(t);
@@ -407,7 +410,7 @@ bool conf_redis_advise(const char *path, const char *error, FILE *out)
     struct translation *t = calloc(1, sizeof *t);
     struct buf text = {0};
     bool is_redis = t != NULL && conf_text_read(fd, FILE_BYTES, &text) == NULL &&
-                    read_lines(t, (char *)buf_head(&text));
+                    read_lines(t, path, (char *)buf_head(&text));
 
     if (is_redis) {
         translate(t);

@@ -6,7 +6,8 @@
 
 #include <stdio.h>
 
-bool conf_redis_has_format(const char *text);
+/* A file without any setting has Redis's format if it is named redis.conf or valkey.conf. */
+bool conf_redis_has_format(const char *path, const char *text);
 
 /* If the file has Redis's format, print one line that says so after `error` (or NULL), and then a configuration with its settings. Comments name
  * those that have no key here. No password is printed. Otherwise print nothing and return false. Blocks. */

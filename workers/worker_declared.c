@@ -5,7 +5,8 @@
  * files differ do not take turns.
  *
  * A node without that memory is new or has just been upgraded. Its file may be older than the data, and eviction destroys data.
- * So it sets only empty databases, unless it has created the cluster in this run. */
+ * So it sets only empty databases, unless it has created the cluster in this run. The same holds once after an upgrade from a release
+ * in which the file's lines meant less. */
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/log.h"
@@ -20,8 +21,10 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-/* magic(8) checksum(8), a line with the founding ID of the databases, and lines of "database name value". */
+/* magic(8) checksum(8), a line with the founding ID of the databases and MEMORY_MARK, and lines of "database name value".
+ * A release that applied --maxmemory only to database 0 ignores the mark, and writes none. */
 #define MEMORY_FILE  "declared"
+#define MEMORY_MARK  " all"
 #define MEMORY_BYTES (LIMIT_DATABASES * DATA_CONFIG_KEYS * 64 + 32)
 #define HEADER_BYTES (STATE_FILE_MAGIC_BYTES + 8)
 #define REPORT_BYTES 700
@@ -32,7 +35,7 @@ enum stage { STAGE_IDLE, STAGE_READING, STAGE_READ, STAGE_WRITING };
 struct declared {
     enum stage stage;
     bool tried, failed; /* once; the last write */
-    bool guarded;       /* the node has no memory of this database */
+    bool guarded;       /* the node has no reliable memory of this database */
     uint64_t due_us;
     struct data_config remembered;
     struct data_config handled; /* what will be remembered once the write has succeeded */
@@ -71,7 +74,7 @@ static void tick_in(uint64_t pause_us)
 static void load_memory(void)
 {
     uint8_t file[HEADER_BYTES + MEMORY_BYTES] = {0};
-    char path[FILE_PATH], *rest = (char *)file + HEADER_BYTES;
+    char path[FILE_PATH], *rest = (char *)file + HEADER_BYTES, *mark;
     size_t len;
 
     file_path(path, "%s/" MEMORY_FILE, state.data_dir);
@@ -79,7 +82,9 @@ static void load_memory(void)
         !state_file_verify_framed(path, file, len, STATE_FILE_DECLARED_MAGIC))
         return;
     memcpy(state.saved, rest, sizeof state.saved);
-    state.founding = strtoull(strsep(&rest, "\n"), NULL, 10);
+    state.founding = strtoull(strsep(&rest, "\n"), &mark, 10);
+    for (uint32_t i = 1; i < LIMIT_DATABASES; i++)
+        state.databases[i].guarded = strcmp(mark, MEMORY_MARK) != 0;
     for (char *line; (line = strsep(&rest, "\n")) != NULL && *line != 0;) {
         unsigned long database = strtoul(strsep(&line, " "), NULL, 10);
         enum data_config_key key = data_config_find(slice_str(strsep(&line, " ") ?: ""));
@@ -115,7 +120,7 @@ static void on_saved(void *arg, int rc)
 static void save_memory(const struct worker *w)
 {
     char text[MEMORY_BYTES], value[DATA_CONFIG_TEXT];
-    int len = snprintf(text, sizeof text, "%" PRIu64 "\n", state.founding);
+    int len = snprintf(text, sizeof text, "%" PRIu64 MEMORY_MARK "\n", state.founding);
 
     if (state.saver.busy || w->engine.protocol < PROTOCOL_DECLARED)
         return;

@@ -125,8 +125,60 @@ def a_redis_conf_is_read_however_it_is_saved():
         status, out, notes = run(saved)
         equal({"port = 6379", "max_clients = 7", "client_idle = 9s", "requirepass = ********",
                "db0_mode = linearizable", "durability = always"} - set(out.splitlines()), set(), notes)
-        assert out.endswith("[database 0]\nmaxmemory = 1000000\nmaxmemory-policy = allkeys-lfu\n"), out[-200:]
+        equal(out.count("]\nmaxmemory = 1000000\nmaxmemory-policy = allkeys-lfu\n"), 16, out[-200:])
         assert status == 0 and re.search("no effect: .*appendfsync.* hash-max-listpack-entries", notes), notes
+
+
+def run_named(name, content, *flags):
+    """Like run(), in the folder of the file."""
+    done = subprocess.run([os.path.abspath(os.path.join(BUILD, "clockwised")), "-T", save(name, content), *flags],
+                          capture_output=True, text=True, timeout=30, cwd=folder.name)
+    return done.returncode, (done.stdout + done.stderr).replace(os.path.realpath(folder.name), "")
+
+
+@case
+def the_relative_paths_of_a_redis_conf_start_at_dir():
+    for name in "d[1]/conf.d", "near":
+        os.makedirs(os.path.join(folder.name, name))
+    save("d[1]/conf.d/a.conf", "requirepass x\n")
+    save("near/a.conf", "maxclients 5\n")
+    for text, flags, status, *wanted in (
+            ("dir d[1]\ninclude conf.d/*.conf", [], 0, "requirepass = *"),
+            ("dir d[1]\ninclude conf.d/a.conf", [], 0, "requirepass = *"),
+            ("dir d[1]\ndir conf.d\ninclude *.conf", [], 0, "requirepass = *", "data_dir = /d[1]/conf.d\n"),
+            ("include near/*\ndir d[1]\ninclude none/*", [], 0, "max_clients = 5\n"),
+            ("unixsocket s\ndir d[1]", [], 0, "unixsocket = /d[1]/s\n"),
+            ("dir d[1]\nunixsocket s\ninclude conf.d/*", ["--dir", "e"], 0, "unixsocket = /e/s\n", "requirepass = *"),
+            ("dir d[1]", ["--unixsocket", "s", "--include", "near/*"], 0, "unixsocket = /s\n", "max_clients = 5\n"),
+            ("dir d[1]\ninclude near/*", [], 78, ":2: include near/* matches no file in /d[1], but some in the work"),
+            ("dir d[1]", ["--include", "conf.d/*"], 78, "but some in /d[1]"),
+            ("include conf.d/*", ["--dir", "d[1]"], 78, "but some in /d[1]"),
+            ("dir missing\ninclude conf.d/*", [], 78, "cannot include conf.d/* from /missing")):
+        got, said = run_named("a.conf", text, *flags)
+        equal((got, [part for part in wanted if part not in said]), (status, []), f"{text}: {said[-300:]}")
+
+
+@case
+def an_include_does_not_skip_a_folder_that_cannot_be_read():
+    os.symlink("loop", os.path.join(folder.name, "loop"))
+    says(f"include {folder.name}/loop/*.conf", 78, "a folder cannot be read")
+
+
+@case
+def a_redis_conf_without_settings_has_the_defaults_of_redis():
+    for name, text, port in (("redis.conf", "# port 1\n\n", 6379), ("valkey.conf", "", 6379),
+                             ("other.conf", "# port 1\n", 7379), ("redis.conf", "[node]\n", 7379)):
+        status, said = run_named(name, text)
+        equal((status, f"\nport = {port}\n" in said, "profile = redis" in said), (0, True, port == 6379), name)
+
+
+@case
+def maxmemory_bounds_each_linearizable_database_without_a_bound_of_its_own():
+    text = "[cluster]\ndatabases = 4\n[database 2]\nmaxmemory = 0\n"
+    said = run_named("a.conf", text, "--maxmemory", "9", "--maxmemory-policy", "allkeys-lru")[1]
+    bound = "maxmemory = 9\nmaxmemory-policy = allkeys-lru\n"
+    assert f"\n[database 1]\n{bound}\n[database 2]\nmaxmemory = 0\n\n[database 3]\n{bound}" in said, said[-500:]
+    assert "no effect on database 0" in said and "[database 0]" not in said, said[-500:]
 
 
 @case

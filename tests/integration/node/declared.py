@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Settings of databases that files and flags declare, and SHUTDOWN."""
 import contextlib
+import ctypes
+import hashlib
 import os
 import subprocess
 import tempfile
@@ -11,7 +13,7 @@ from lib import BUILD, Cluster, Error, Redis, case, equal, eventually, finish, f
 scratch = tempfile.TemporaryDirectory(prefix="cw-")
 HOME = Path(scratch.name).resolve()
 PORT = free_base(1) + 100
-REDIS_CONF = f"port {PORT}\ndir data\ndatabases 2\npidfile pid\nsave 60 1\nappendfsync everysec\n"
+REDIS_CONF = f"port {PORT}\ndir data\ndatabases 3\npidfile pid\nsave 60 1\nappendfsync everysec\n"
 SMALL = ["--workers", "2", "--cpu-pin", "no", "--partitions", "8", "--request-timeout", "30s"]
 
 
@@ -47,10 +49,10 @@ def server(lines, *flags):
         eventually("it listens", lambda: "gossip_port is" in (HOME / "log").read_text() or process.poll() is not None)
         starting[PORT] = lambda: process.poll() is None
         with Redis(PORT, 120) as r:
-            equal(r("PING"), "PONG")
+            equal([r("PING"), len(list(HOME.glob("*/pid")))], ["PONG", 1])
             yield process, r
             r.sock.sendall(b"SET last 1\r\nSHUTDOWN NOSAVE NOW FORCE\r\nDEL last\r\n")
-            equal([r.read(), r.sock.recv(1), (HOME / "pid").exists()], ["OK", b"", False])
+            equal([r.read(), r.sock.recv(1), list(HOME.glob("*/pid"))], ["OK", b"", []])
         equal(process.wait(60), 0, (HOME / "log").read_text())
     finally:
         process.kill()
@@ -60,7 +62,7 @@ def server(lines, *flags):
 @case
 def a_new_node_is_a_cache_from_its_first_reply():
     with server("maxmemory 1gb\nmaxmemory-policy allkeys-lru\n", "--maxmemory", "100kb") as (_, r):
-        equal([limit(PORT), limit(PORT, 1)], [102400, 0])
+        equal([limit(PORT), limit(PORT, 1)], [102400, 102400])
         equal(set(r.pipeline([("SET", i, "x" * 1000) for i in range(300)])), {"OK"})
         assert r("DBSIZE") <= 102
         equal(int(r.info("memory")["total_system_memory"]), os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE"))
@@ -90,6 +92,38 @@ def a_node_without_memory_of_its_declarations_evicts_nothing():
     for _ in range(2):
         with server("maxmemory 1kb\nmaxmemory-policy allkeys-lru\n") as (_, r):
             assert limit(PORT) == 0 and r("DBSIZE") > 50
+
+
+@case
+def after_an_upgrade_maxmemory_spreads_only_to_empty_databases():
+    """Release 0.6.0 declared it only for database 0, and wrote no mark after the founding ID."""
+    with server("", "--dir", "upgraded") as (_, r):
+        r("SELECT", 1)
+        r.pipeline([("SET", i, "x" * 1000) for i in range(50)])
+        eventually("it remembers", (memory := HOME / "upgraded/declared").exists)
+    saved = memory.read_bytes()
+    lines = saved[16:].replace(b" all\n", b"\n")
+    checksum = ctypes.CDLL("libxxhash.so.0").XXH3_64bits
+    checksum.restype = ctypes.c_uint64
+    memory.write_bytes(saved[:8] + checksum(lines, ctypes.c_size_t(len(lines))).to_bytes(8, "little") + lines)
+    for _ in range(2):
+        with server("maxmemory 10kb\nmaxmemory-policy allkeys-lru\n", "--dir", "upgraded") as (_, r):
+            equal([limit(PORT, database) for database in range(3)], [10240, 0, 10240])
+            r("SELECT", 1)
+            equal(r("DBSIZE"), 51)
+            eventually("it remembers", lambda: b" all\n" in memory.read_bytes())
+
+
+@case
+def a_password_that_looks_like_a_hash_is_literal_as_in_redis():
+    password = "#" + hashlib.sha256(b"other").hexdigest()
+    with server("") as (process, r):
+        eventually("it is up", lambda: " is up on " in (HOME / "log").read_text())
+        (HOME / "redis.conf").write_text(f"{REDIS_CONF}requirepass {password}\n")
+        equal(tool("clockwised", "--reload", process.pid).returncode, 0)
+        eventually("the other password is wrong", lambda: refusal(r, "AUTH", "other").startswith("WRONGPASS"))
+        equal(r("AUTH", password), "OK")
+        r("CONFIG", "SET", "requirepass", "")
 
 
 @case
