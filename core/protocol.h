@@ -48,6 +48,8 @@
 #define PROTOCOL_EVERYSEC 10
 /* The first version in which the change stream shares the values of its log entry. */
 #define PROTOCOL_SHARED_VALUES 10
+/* The first version in which a request names its user, and a lease stores its owner. */
+#define PROTOCOL_LEASE_OWNERS 11
 
 struct protocol_range {
     uint8_t oldest, newest;

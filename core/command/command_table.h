@@ -114,6 +114,9 @@ enum command_flags {
 /* In the available database, an update of a relaxed key can run its data handler. */
 #define KEY_RELAXED (1 << 20)
 
+/* It grants or names a lease, or passes a key's lease on to another key. So the leader must know its user. */
+#define KEY_USES_LEASE (1 << 21)
+
 /* A function uses keys with the rights of its caller. So changing a library can affect any key of any database. */
 #define KEY_VIA_FUNCTION  (1 << 24) /* argument 1 names the function that gets the keys */
 #define KEY_VIA_LIBRARIES (1 << 25) /* it changes libraries */

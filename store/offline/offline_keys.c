@@ -152,11 +152,12 @@ static int survey_lease(struct selection *s, uint64_t id, struct slice row)
 
     if (l == NULL)
         return -ERR_NOMEM;
-    l->fields = (struct data_lease){.id = id, .epoch = s->before.epoch};
-    return varint_take(&row, &l->fields.ttl_ms) && varint_take(&row, &l->fields.clock) &&
-                   varint_take(&row, &l->fields.deadline_ms)
-               ? 0
-               : -ERR_CORRUPT;
+    if (!data_lease_decode(row, &l->fields))
+        return -ERR_CORRUPT;
+    l->fields.id = id;
+    l->fields.epoch = s->before.epoch;
+    l->fields.keys = l->fields.name_bytes = l->fields.locks = 0; /* they are counted again */
+    return 0;
 }
 
 static int survey_row(void *arg, struct slice key, struct slice row)

@@ -78,6 +78,10 @@ bool acl_check_channel(const struct acl_user *u, struct slice name, bool is_patt
 /* Do the key patterns and databases of the user or of a selector allow reading this key? */
 bool acl_check_read(const struct acl_user *u, uint32_t database, struct slice key);
 
+/* Does one set of rules allow the command on every key of the database? Then the command may use the leases of other users. */
+bool acl_check_every_key(const struct acl_user *u, uint32_t database, const struct command *c,
+                         uint32_t argc, const struct slice *argv);
+
 /* For what only a command's handler knows. Does one set of rules allow both the command and writing this key? Does one
  * allow both the command and these databases, which are a bit for each or ACL_ALL_DATABASES? */
 bool acl_check_write(const struct acl_user *u, uint32_t database, const struct command *c,

@@ -200,6 +200,21 @@ bool acl_check_write(const struct acl_user *u, uint32_t database, const struct c
     return false;
 }
 
+bool acl_check_every_key(const struct acl_user *u, uint32_t database, const struct command *c,
+                         uint32_t argc, const struct slice *argv)
+{
+    uint8_t access = command_may_write(c) ? ACL_ACCESS_WRITE : ACL_ACCESS_READ;
+
+    for (uint32_t i = 0; i <= u->selector_count; i++) {
+        const struct acl_user *rules = acl_user_rule_set(u, i);
+
+        if (acl_user_may_use(rules, database) && may_run(rules, c, argc, argv) &&
+            (rules->all_keys || may_touch_all(rules, access)))
+            return true;
+    }
+    return false;
+}
+
 bool acl_check_databases(const struct acl_user *u, uint64_t databases, const struct command *c,
                          uint32_t argc, const struct slice *argv)
 {

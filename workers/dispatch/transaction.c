@@ -562,8 +562,10 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
     struct buf *request = &call->clients->request;
     struct cursor at = cursor_open(call);
     struct scripts_overlay scripts = {0};
+    struct data_user user = {};
     bool only_frees = true;
     int rc = t->scripts ? database_add_rules(call) : 0;
+    size_t start = buf_len(request);
 
     if (rc == 0)
         rc = data_request_begin(request, DATA_REQUEST_EXEC, database_counted_protocol(call, p),
@@ -581,9 +583,11 @@ static int encode_exec(struct call *call, struct pending *p, uint32_t *flags)
         *flags |= own & GROUP_WRITE;
         only_frees &= !(own & GROUP_WRITE) || own & GROUP_FREES;
         p->read |= database_reply_is_large(&at.call);
+        database_note_user(&at.call, &user);
         rc = encode_queued(&at, &scripts);
         rc = rc != 0 ? rc : buf_append(&p->index, &sent, sizeof sent);
     }
+    rc = rc != 0 ? rc : database_add_user(call, start, &user);
     t->adds_scripts = scripts.added != NULL;
     catalog_free(scripts.added);
     if (*flags != 0 && only_frees)

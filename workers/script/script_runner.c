@@ -687,11 +687,19 @@ static bool may_write_key(void *arg, uint32_t argc, const struct slice *argv, st
     return acl_check_write(r->user, 0, command_lookup(argc, argv), argc, argv, key);
 }
 
+static bool is_confined(void *arg, uint32_t argc, const struct slice *argv)
+{
+    const struct script_runner *r = arg;
+
+    return r->user != NULL &&
+           !acl_check_every_key(r->user, 0, command_lookup(argc, argv), argc, argv);
+}
+
 static void run_request(void *arg)
 {
     struct script_runner *r = arg;
-    const struct data_request_extension scripts = {r, run_command,
-                                                   r->user != NULL ? may_write_key : NULL};
+    const struct data_request_extension scripts = {
+        r, run_command, r->user != NULL ? may_write_key : NULL, is_confined};
 
     r->result =
         data_request_execute_with(r->keyspace, r->effects, r->request, r->flags & GROUP_WRITE,

@@ -116,6 +116,12 @@ struct data_packed_rows {
     bool has_changes;
 };
 
+/* Who has sent a request that may use a lease (data_lease.h). All zero is a request that does not say. */
+struct data_user {
+    uint64_t id;      /* a hash of the user's name */
+    bool is_confined; /* it may use only its own leases, and those without an owner */
+};
+
 struct data_txn {
     /* The host may read these, also after data_end(). After a failure, `state` has no meaning. */
     struct data_state state; /* with this transaction's changes; time_ms is its time */
@@ -140,6 +146,7 @@ struct data_txn {
 
     /* That of the request (data_request.h), or NULL. */
     const struct data_request_extension *extension;
+    struct data_user user;
 
     /* The host sets this while a script calls a command. */
     bool in_script;

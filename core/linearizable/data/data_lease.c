@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/planted.h"
 
@@ -33,21 +34,28 @@ struct slice data_lease_attached(struct data_row_key *key, uint64_t epoch, uint6
     return data_row_add_number(key, lease, 8);
 }
 
-bool data_lease_load(struct data_txn *txn, uint64_t id, struct data_lease *lease)
+bool data_lease_decode(struct slice value, struct data_lease *lease)
 {
     uint64_t *const fields[FIELD_COUNT] = FIELDS(lease);
+
+    for (size_t i = 0; i < FIELD_COUNT; i++)
+        if (!varint_take(&value, fields[i]))
+            return false;
+    lease->owner = 0;
+    if (value.len > 0 && (!varint_take(&value, &lease->owner) || lease->owner == 0))
+        return false;
+    return value.len == 0 && lease->ttl_ms <= LIMIT_LEASE_MS;
+}
+
+bool data_lease_load(struct data_txn *txn, uint64_t id, struct data_lease *lease)
+{
     struct data_row_key key;
     struct slice value;
 
     *lease = (struct data_lease){.id = id};
     if (!data_txn_get(txn, data_lease_row(&key, DATA_LEASE, id), &value))
         return false;
-    const uint8_t *p = value.len > 0 ? value.data : NULL;
-
-    for (size_t i = 0; i < FIELD_COUNT && p != NULL; i++)
-        p = varint_load(p, value.data + value.len, fields[i]);
-    if (p == NULL || p != value.data + value.len || lease->ttl_ms > LIMIT_LEASE_MS ||
-        txn->state.leases == 0)
+    if (!data_lease_decode(value, lease) || txn->state.leases == 0)
         data_txn_fail(txn, -ERR_CORRUPT);
     if (lease->epoch != txn->state.epoch)
         lease->keys = lease->name_bytes = 0;
@@ -69,6 +77,8 @@ struct slice data_lease_encode(const struct data_lease *lease, uint8_t out[DATA_
 
     for (size_t i = 0; i < FIELD_COUNT; i++)
         p = varint_store(p, *fields[i]);
+    if (lease->owner != 0)
+        p = varint_store(p, lease->owner);
     return slice_of(out, (size_t)(p - out));
 }
 
@@ -81,6 +91,39 @@ void data_lease_save(struct data_txn *txn, const struct data_lease *lease)
     data_txn_put(txn, data_lease_row(&key, DATA_LEASE, lease->id), &value, 1);
 }
 
+/* A user's selectors can allow all keys to one command and not to another. Only the leader sees the commands of a script. */
+static struct data_user user_of(const struct data_call *call)
+{
+    const struct data_request_extension *extension = call->txn->extension;
+    struct data_user user = call->txn->user;
+
+    if (call->txn->in_script && user.id != 0)
+        user.is_confined = extension != nullptr && extension->is_confined != nullptr &&
+                           extension->is_confined(extension->arg, call->argc, call->argv);
+    return user;
+}
+
+static bool check_owner(struct data_call *call, const struct data_lease *lease)
+{
+    if (lease->owner == call->txn->user.id || data_lease_admits(lease, user_of(call)))
+        return true;
+    resp_errorf(call->reply, "NOPERM lease %llu belongs to another user",
+                (unsigned long long)lease->id);
+    return false;
+}
+
+bool data_lease_may_pass_on(struct data_call *call, const struct data_key *key)
+{
+    struct data_lease lease;
+
+    if (key->head.lease == 0)
+        return true;
+    if (data_lease_load(call->txn, key->head.lease, &lease))
+        return check_owner(call, &lease);
+    data_txn_fail(call->txn, -ERR_CORRUPT);
+    return false;
+}
+
 bool data_lease_argument(struct data_call *call, uint32_t i, struct data_lease *lease)
 {
     uint64_t era = call->txn->state.revision >> DATA_COUNTER_BITS;
@@ -90,7 +133,7 @@ bool data_lease_argument(struct data_call *call, uint32_t i, struct data_lease *
         return false;
     if (((uint64_t)id >> DATA_COUNTER_BITS == era || COORD_BUG(GROUP_LEASE_OUTLIVES_ERA)) &&
         data_lease_load(call->txn, (uint64_t)id, lease))
-        return true;
+        return check_owner(call, lease);
     resp_errorf(call->reply, "NOLEASE lease %lld has ended or was never granted", (long long)id);
     return false;
 }

@@ -5,6 +5,7 @@
 #include "base/number.h"
 #include "base/varint.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_lease.h"
 #include "core/linearizable/data/data_request.h"
 
 #include <stdlib.h>
@@ -16,6 +17,8 @@ struct data_renewal {
     struct hashmap_node node;
     struct data_renewal *older, *newer;
     uint64_t lease;
+    struct data_user
+        user; /* all zero, unless it has failed before the leader could check a confined user */
     uint64_t index; /* of its batch while it is unanswered, and 0 when it has ended */
     uint64_t late_ms, ended_ms;
 };
@@ -39,31 +42,34 @@ static struct data_renewal_list *list_of(struct data_renewals *all, const struct
     return r->index != 0 ? &all->unanswered : &all->ended;
 }
 
-static struct data_renewal *find(const struct data_renewals *all, uint64_t lease)
+/* The lease's entry after `r`, or its first if `r` is NULL. */
+static struct data_renewal *next_of(const struct data_renewals *all, uint64_t lease,
+                                    struct data_renewal *r)
 {
-    struct data_renewal *r = hashmap_find(&all->by_lease, hash64(&lease, sizeof lease));
-
+    r = r != NULL ? hashmap_find_next(&r->node)
+                  : hashmap_find(&all->by_lease, hash64(&lease, sizeof lease));
     while (r != NULL && r->lease != lease)
         r = hashmap_find_next(&r->node);
     return r;
 }
 
-void data_renewals_remove(struct data_renewals *all, uint64_t lease)
+static void remove_entry(struct data_renewals *all, struct data_renewal *r)
 {
-    struct data_renewal *r = find(all, lease);
-
-    if (r == NULL)
-        return;
     list_remove(list_of(all, r), r);
     hashmap_remove(&all->by_lease, &r->node);
     free(r);
 }
 
+void data_renewals_remove(struct data_renewals *all, uint64_t lease)
+{
+    for (struct data_renewal *r; (r = next_of(all, lease, NULL)) != NULL;)
+        remove_entry(all, r);
+}
+
 static void remove_oldest(struct data_renewals *all)
 {
     ASSERT(all->by_lease.count > 0);
-    data_renewals_remove(all,
-                         (all->ended.oldest != NULL ? all->ended : all->unanswered).oldest->lease);
+    remove_entry(all, (all->ended.oldest != NULL ? all->ended : all->unanswered).oldest);
 }
 
 void data_renewals_close(struct data_renewals *all)
@@ -76,11 +82,14 @@ void data_renewals_close(struct data_renewals *all)
 /* Without memory the lease keeps the deadline in its row. */
 static void put(struct data_renewals *all, struct data_renewal fields)
 {
-    struct data_renewal *r = malloc(sizeof *r);
+    struct data_renewal *r = malloc(sizeof *r), *old = next_of(all, fields.lease, NULL);
 
     if (r == NULL)
         return;
-    data_renewals_remove(all, fields.lease);
+    while (old != NULL && old->user.id != fields.user.id)
+        old = next_of(all, fields.lease, old);
+    if (old != NULL)
+        remove_entry(all, old);
     if (all->by_lease.count == LIMIT_LEASES)
         remove_oldest(all);
     *r = fields;
@@ -103,15 +112,19 @@ void data_renewals_answer(struct data_renewals *all, uint64_t index, uint64_t no
         r->index = 0;
         r->ended_ms = now_ms;
         if (now_ms <= r->late_ms)
-            data_renewals_remove(all, r->lease);
+            remove_entry(all, r);
     }
 }
 
-uint64_t data_renewals_ended_ms(const struct data_renewals *all, uint64_t lease, uint64_t now_ms)
+uint64_t data_renewals_ended_ms(const struct data_renewals *all, const struct data_lease *lease,
+                                uint64_t now_ms)
 {
-    const struct data_renewal *r = find(all, lease);
+    uint64_t ended_ms = 0;
 
-    return r == NULL ? 0 : r->index != 0 ? now_ms : r->ended_ms;
+    for (struct data_renewal *r = NULL; (r = next_of(all, lease->id, r)) != NULL;)
+        if (data_lease_admits(lease, r->user))
+            ended_ms = max_u64(ended_ms, r->index != 0 ? now_ms : r->ended_ms);
+    return ended_ms;
 }
 
 /* Requests that have failed. */
@@ -137,6 +150,9 @@ static bool skip_to_commands(struct slice *rest)
 
 void data_renewals_add_failed(struct data_renewals *all, struct slice request, uint64_t now_ms)
 {
+    struct data_user sender = data_request_take_user(&request);
+    struct data_renewal failed = {.user = sender.is_confined ? sender : (struct data_user){},
+                                  .ended_ms = now_ms};
     struct buf words = {0};
     uint32_t argc;
     int64_t lease;
@@ -147,8 +163,10 @@ void data_renewals_add_failed(struct data_renewals *all, struct slice request, u
         const struct slice *argv = (const void *)buf_head(&words);
 
         if (argc == 3 && slice_is_word(argv[0], "cw.lease") && slice_is_word(argv[1], "renew") &&
-            number_parse_int64(argv[2], &lease))
-            put(all, (struct data_renewal){.lease = (uint64_t)lease, .ended_ms = now_ms});
+            number_parse_int64(argv[2], &lease)) {
+            failed.lease = (uint64_t)lease;
+            put(all, failed);
+        }
     }
     buf_free(&words);
 }

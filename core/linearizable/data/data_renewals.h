@@ -9,11 +9,14 @@
 #include "base/hashmap.h"
 #include "base/slice.h"
 
+struct data_lease;
+
 struct data_renewal_list {
     struct data_renewal *oldest, *newest;
 };
 
-/* All zero is empty. It has at most one entry for each lease, and LIMIT_LEASES in all. Beyond that it forgets the oldest. */
+/* All zero is empty. It has at most one entry for each lease and confined user, and LIMIT_LEASES in all. Beyond that it forgets
+ * the oldest. */
 struct data_renewals {
     struct hashmap by_lease;
     struct data_renewal_list unanswered, ended;
@@ -31,8 +34,10 @@ void data_renewals_answer(struct data_renewals *all, uint64_t index, uint64_t no
 /* A request (data_request.h) has failed or was dropped. Add the renewals among its commands. It may be garbage. */
 void data_renewals_add_failed(struct data_renewals *all, struct slice request, uint64_t now_ms);
 
-/* When the lease's last renewal has ended: now_ms if it has no answer yet, and 0 if the table does not have it. */
-uint64_t data_renewals_ended_ms(const struct data_renewals *all, uint64_t lease, uint64_t now_ms);
+/* When the lease's last renewal has ended: now_ms if it has no answer yet, and 0 if the table does not have it.
+ * A failed renewal counts only if its user may use the lease. */
+uint64_t data_renewals_ended_ms(const struct data_renewals *all, const struct data_lease *lease,
+                                uint64_t now_ms);
 
 void data_renewals_remove(struct data_renewals *all, uint64_t lease);
 

@@ -21,7 +21,8 @@
 #define SHORT_MARK      0xc0
 #define SHORT_COUNTS    8
 #define FAILURE_BYTES   256
-#define PROTOCOL_BITS   7 /* the rest of that byte has the options */
+#define PROTOCOL_BITS   3 /* the rest of that byte has the options */
+#define USER_BYTES      9
 
 /* A batch starts no further request beyond these. */
 #define BATCH_REPLY_BYTES (256u << 10)
@@ -73,6 +74,30 @@ int data_request_add_command(struct buf *out, uint32_t argc, const struct slice 
 int data_request_add_pooled(struct buf *out, uint32_t argc, const struct slice *argv)
 {
     return add_command(out, argc, argv, true);
+}
+
+int data_request_add_user(struct buf *out, size_t start, struct data_user user)
+{
+    uint8_t bytes[USER_BYTES];
+
+    ASSERT(user.id != 0 && start + 2 <= buf_len(out));
+    buf_head(out)[start + 1] |= DATA_REQUEST_USER;
+    *store_le64(bytes, user.id) = user.is_confined;
+    return buf_append(out, bytes, sizeof bytes);
+}
+
+struct data_user data_request_take_user(struct slice *request)
+{
+    if (request->len < 2 || !(request->data[1] & DATA_REQUEST_USER))
+        return (struct data_user){};
+    if (request->len < 2 + USER_BYTES) {
+        request->len = 0; /* so that it is invalid */
+        return (struct data_user){};
+    }
+    request->len -= USER_BYTES;
+    const uint8_t *bytes = request->data + request->len;
+
+    return (struct data_user){.id = load_le64(bytes), .is_confined = bytes[8] != 0};
 }
 
 static bool take_count(struct slice *rest, uint64_t *argc)
@@ -518,6 +543,7 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     txn.request_bytes = request.len;
     txn.reply = reply;
     txn.extension = extension;
+    txn.user = data_request_take_user(&request);
     uint8_t options = slice_take(&request, 2, &head) ? head.data[1] : 0;
     uint8_t protocol = options & PROTOCOL_BITS;
     bool valid = protocol == 2 || protocol == 3;

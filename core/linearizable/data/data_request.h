@@ -1,7 +1,7 @@
 /* A request to a linearizable database, as the bytes that travel from the client's worker to the leader,
  * and its execution as one transaction. Pure.
  *
- *   request   kind(1) protocol(1) body
+ *   request   kind(1) protocol(1) body [user]
  *   COMMAND   command
  *   WATCH     command, whose arguments are the keys
  *   EXEC      count of watches, watches, then commands up to the end
@@ -9,6 +9,7 @@
  *   BATCH     requests of the kinds COMMAND and EXEC, each as length and bytes; only in the available database
  *   command   argc, then each argument as length and bytes
  *   watch     the key as length and bytes, then what WATCH returned for it
+ *   user      id(8) is_confined(1), as in struct data_user; only with DATA_REQUEST_USER
  *
  * Numbers are varints. The reply to COMMAND is RESP. The reply to EXEC is a RESP array, or a null array if
  * a watch does not hold. The reply to WATCH is '+' and DATA_WATCH_BYTES for each key. A request of any kind
@@ -49,6 +50,15 @@ enum data_request_kind {
 /* Likewise: if the execution was long, the trailer of data_timing.h ends the reply. With both options it always does. */
 #define DATA_REQUEST_TIMES_LONG 0x10
 #define DATA_REQUEST_TIMES_ALL  0x08
+
+/* Likewise: the request ends with its user. It needs PROTOCOL_LEASE_OWNERS. */
+#define DATA_REQUEST_USER 0x04
+
+/* End the request that begins at offset `start` of `out` with its user. Returns 0 or the error of buf_append(). */
+[[nodiscard]] int data_request_add_user(struct buf *out, size_t start, struct data_user user);
+
+/* Remove the user from the end of a request, which may be garbage. All zero if the request names none. */
+struct data_user data_request_take_user(struct slice *request);
 
 /* Remove the trailer of lookups from a reply. False if it has none. */
 bool data_request_take_lookups(struct slice *reply, struct data_lookups *lookups);
@@ -111,6 +121,8 @@ struct data_request_extension {
                 struct resp_out *reply);
     /* May the request's user write this key, which the command does not name? NULL allows all. */
     bool (*may_write)(void *arg, uint32_t argc, const struct slice *argv, struct slice key);
+    /* Is the user confined to its own leases in this command of a script? NULL: never. */
+    bool (*is_confined)(void *arg, uint32_t argc, const struct slice *argv);
 };
 
 int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,

@@ -79,8 +79,10 @@ int group_keys_visit(struct slice request, uint32_t flags, void (*visit)(void *,
     int rc = 0;
 
     *reach = (struct group_key_use){.values = true};
-    if ((flags & GROUP_SCRIPT && !varint_take_string(&request, &head)) ||
-        !slice_take(&request, 2, &head) ||
+    if (flags & GROUP_SCRIPT && !varint_take_string(&request, &head))
+        return 0;
+    data_request_take_user(&request);
+    if (!slice_take(&request, 2, &head) ||
         (head.data[0] == DATA_REQUEST_EXEC && !varint_take(&request, &watches)))
         return 0;
     bool only_keys = head.data[0] == DATA_REQUEST_WATCH;

@@ -29,7 +29,7 @@ static uint64_t deadline_of(const struct data_leader *leader, const struct data_
     if (leader->renewals == NULL || COORD_BUG(GROUP_LEASE_IGNORES_LATE_REPLY))
         return stored_ms;
     uint64_t extended_ms =
-        deadline_from(data_renewals_ended_ms(leader->renewals, lease->id, clock_ms(leader)), lease);
+        deadline_from(data_renewals_ended_ms(leader->renewals, lease, clock_ms(leader)), lease);
 
     return extended_ms > stored_ms ? extended_ms : stored_ms;
 }
@@ -240,8 +240,10 @@ static void grant(struct data_call *call)
         data_call_limit(call, "ERR too many leases (at most 100000 per database)");
         return;
     }
-    struct data_lease lease = {
-        .id = data_txn_revision(txn), .ttl_ms = (uint64_t)ttl_ms, .epoch = txn->state.epoch};
+    struct data_lease lease = {.id = data_txn_revision(txn),
+                               .ttl_ms = (uint64_t)ttl_ms,
+                               .epoch = txn->state.epoch,
+                               .owner = txn->user.id};
 
     txn->state.leases++;
     give_full_time(txn, &lease);

@@ -4,6 +4,7 @@
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_extent.h"
+#include "core/linearizable/data/data_lease.h"
 #include "core/linearizable/value/data_value.h"
 
 #define COPY_BATCH_BYTES (16u << 10)
@@ -31,6 +32,8 @@ static void rename_key(struct data_call *call, bool replace)
     }
     bool moves = !slice_equal(call->argv[1], call->argv[2]) &&
                  (!data_key_lookup(call->txn, call->argv[2], &to) || replace);
+    if (moves && !data_lease_may_pass_on(call, &from))
+        return;
     if (moves) {
         copy_head(call->txn, &from, &to);
         from.head.generation = from.head.size = 0; /* the elements now belong to the new key */
@@ -144,6 +147,8 @@ void data_cmd_copy(struct data_call *call)
         return;
     bool copies = data_key_read(call->txn, call->argv[1], &from) &&
                   (!data_key_lookup(call->txn, call->argv[2], &to) || replace);
+    if (copies && !data_lease_may_pass_on(call, &from))
+        return;
     if (copies)
         copy_key(call->txn, &from, &to);
     resp_integer(call->reply, copies);

@@ -146,6 +146,10 @@ def worse_damage_drops_whole_keys_and_a_failed_run_changes_nothing():
     equal(salvage(), "No damage found.\n")
     start_without(wanted, dropped)
     other = call(PORT, 1, "CW.LEASE", "GRANT", 60_000)
+    eventually("the users can change",
+               lambda: run(PORT, 1, [("ACL", "SETUSER", "app", "on", ">p", "~app:*", "+@all")]) == ["OK"])
+    assert "another user" in str(run(PORT, 1, [("AUTH", "app", "p"), ("CW.LEASE", "RENEW", lease)])[1])
+    equal(call(PORT, 1, "ACL", "DELUSER", "app"), 1)
     equal(run(PORT, 1, [("CW.LOCK", "lock", other), ("CW.LEASE", "REVOKE", lease), ("GET", "also leased")]),
           [None, "OK", None])
     assert call(PORT, 1, "CW.LOCK", "lock", other) > other

@@ -127,8 +127,8 @@ def an_application_neither_configures_nor_flushes_a_database():
             equal((r("FLUSHDB"), r("EVAL", "return redis.call('flushdb')", 0)), ("OK", "OK"))
 
 
-def lease_with(*commands):
-    lease = admin("CW.LEASE", "GRANT", 3600000)
+def lease_with(owner, *commands):
+    lease = owner("CW.LEASE", "GRANT", 3600000)
     replies = admin.pipeline([(*command.split(), lease) for command in commands])
     assert all(reply and not isinstance(reply, Exception) for reply in replies), replies
     return lease
@@ -144,11 +144,55 @@ def revoking_a_lease_needs_all_of_its_keys_and_locks():
         use(database)
         with login(database, "~*", "+@read", "(~cart:* +@write)") as r:
             own = [add.format(f"cart:{i}") for i in range(count)]
-            equal(r("CW.LEASE", "REVOKE", lease_with(*own)), "OK")
-            lease = lease_with(*own, add.format("order:1"))
+            equal(r("CW.LEASE", "REVOKE", lease_with(r, *own)), "OK")
+            lease = lease_with(r, *own, add.format("order:1"))
             size = admin("DBSIZE")
             check_refused(r, "CW.LEASE", "REVOKE", lease)
             equal((admin("DBSIZE"), admin("CW.LEASE", "REVOKE", lease)), (size, "OK"))
+
+
+def grants(r, sharded):
+    """One lease each from a command, a transaction and a script."""
+    grant = "CW.LEASE", "GRANT", 3600000
+    if sharded:
+        return [r(*grant)]
+    return [r(*grant), r.pipeline([("MULTI",), grant, ("EXEC",)])[2][0],
+            r("EVAL", "return redis.call(unpack(ARGV))", 0, *grant)]
+
+
+def uses_of(lease, sharded):
+    on_keys = [("SET", "cart:2", 1, "LEASE", lease), ("CW.LEASE", "ATTACH", lease, "cart:2"),
+               ("COPY", "cart:1", "cart:3", "REPLACE"), ("RENAME", "cart:1", "cart:3"),
+               ("RENAMENX", "cart:4", "cart:5")]
+    return [("CW.LEASE", "RENEW", lease), ("CW.LOCK", "cart:a", lease), ("CW.LOCK", "cart:b", lease, "WAIT", 0),
+            *([] if sharded else on_keys), ("CW.LEASE", "REVOKE", lease)]
+
+
+@case
+def a_lease_belongs_to_the_user_who_was_granted_it():
+    admin("ACL", "SETUSER", "shop", "on", ">p", "~cart:*", "+@all")
+    for database, sharded in (1, False), (2, True), (3, True):
+        use(database)
+        shop = cluster.redis(1)
+        equal(shop.pipeline([("AUTH", "shop", "p"), ("SELECT", database)]), ["OK", "OK"])
+        for i, lease in enumerate([*grants(shop, sharded), *grants(shop, sharded), *grants(admin, sharded)]):
+            if not sharded:
+                equal(admin.pipeline([("SET", key, 1, "LEASE", lease) for key in ("cart:1", "cart:4")]), ["OK", "OK"])
+            for rules in ("~cart:*", "+@all"), ("~*", "+@read", "(~cart:* +@write)"), ("%R~*", "~cart:*", "+@all"):
+                with login(database, *rules) as r:
+                    for words in uses_of(lease, sharded):
+                        check_refused(r, *words)
+                    if rules[0] == "~cart:*":
+                        check_refused(r, "CW.LEASE", "TTL", lease)
+                    else:
+                        assert r("CW.LEASE", "TTL", lease) > 0
+            with login(database, "~cart:*", "+@read", "+eval", "(~* +@write)") as keeper:
+                r = shop if i < (1 if sharded else 3) else keeper
+                if not sharded:
+                    equal(r("EVAL", "return redis.call('cw.lease', 'renew', ARGV[1])", 0, lease), 3600000)
+                    equal(r.pipeline([("MULTI",), ("CW.LEASE", "RENEW", lease), ("EXEC",)])[2], [3600000])
+                for words in uses_of(lease, sharded):
+                    assert r(*words), words
 
 
 @case

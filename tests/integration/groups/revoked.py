@@ -107,6 +107,9 @@ def a_waiter_for_a_lock_leaves_the_queue():
         client = Client(database).block(("CW.LOCK", "lock", second, "WAIT", 600000))
         change("resetkeys")
         equal(client.replies(), [NO_KEY])
+        client = Client(database).block(("CW.LOCK", "lock", second, "WAIT", 600000))
+        change("resetkeys", "~lock")  # which no longer covers the lease of another user
+        assert client.replies()[0].startswith("UNBLOCKED the ACL rules")
         run(database, "CW.LEASE", "REVOKE", first)
         assert run(database, "CW.LOCK", "lock", third)
 

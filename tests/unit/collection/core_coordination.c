@@ -107,6 +107,29 @@ static void a_lease_takes_its_keys_and_locks_with_it(void **state)
     assert_int_equal(rows_in_space(DATA_SPACE_LEASES) + rows_in(DATA_TABLE_ATTACHED), 0);
 }
 
+static const char *run_as(uint64_t confined_user, const char *line)
+{
+    begin();
+    db.txn.user = (struct data_user){.id = confined_user, .is_confined = true};
+    execute(line);
+    return finish();
+}
+
+static void a_lease_keeps_its_owner_and_an_old_one_has_none(void **)
+{
+    expect("cw.lease grant 100", ":1");
+    assert_string_equal(run_as(UINT64_MAX, "cw.lease grant 100"), ":2\r\n");
+    assert_string_equal(run_as(UINT64_MAX, "set a 1 lease 2"), "+OK\r\n");
+    expect("flushdb", "+OK");
+    leader.clock++;
+    lease_step(5050);
+    assert_string_equal(run_as(7, "cw.lease renew 1"), ":100\r\n");
+    assert_string_equal(run_as(7, "cw.lease renew 2"),
+                        "-NOPERM lease 2 belongs to another user\r\n");
+    assert_string_equal(run_as(8, "cw.lease ttl 1"), ":100\r\n");
+    assert_string_equal(run_as(UINT64_MAX, "cw.lease ttl 2"), ":50\r\n");
+}
+
 static void a_new_leader_gives_every_lease_its_full_time(void **state)
 {
     (void)state;
@@ -385,6 +408,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         LEADER_TEST(ifrev_writes_only_over_that_revision),
         LEADER_TEST(a_lease_takes_its_keys_and_locks_with_it),
+        LEADER_TEST(a_lease_keeps_its_owner_and_an_old_one_has_none),
         LEADER_TEST(a_new_leader_gives_every_lease_its_full_time),
         LEADER_TEST(a_lock_has_one_holder_and_rising_tokens),
         LEADER_TEST(bounds_give_errors),

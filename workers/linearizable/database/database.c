@@ -3,12 +3,14 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_wait.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/follower/group_reader.h"
 #include "core/linearizable/group/group_place.h"
+#include "core/protocol.h"
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
 #include "workers/linearizable/database/scripts_request.h"
@@ -329,6 +331,34 @@ int database_add_rules(const struct call *call)
     return rc;
 }
 
+static bool may_use_lease(const struct call *call)
+{
+    const struct command *c = call->command;
+
+    for (uint32_t i = 3; c->flags & CMD_SET_OPTIONS && i + 1 < call->argc; i++)
+        if (call_is(call, i, "lease"))
+            return true;
+    return c->flags & CMD_SCRIPT || c->key_flags & KEY_USES_LEASE;
+}
+
+void database_note_user(const struct call *call, struct data_user *user)
+{
+    const struct acl_user *rules = call->conn->user;
+
+    if (!may_use_lease(call) || call->engine->protocol < PROTOCOL_LEASE_OWNERS)
+        return;
+    user->id = max_u64(hash64(rules->name, strlen(rules->name)), 1);
+    /* The leader decides for each command of a script. */
+    if (!(call->command->flags & CMD_SCRIPT))
+        user->is_confined |= !acl_check_every_key(rules, call->conn->database, call->command,
+                                                  call->argc, call->argv);
+}
+
+int database_add_user(const struct call *call, size_t start, const struct data_user *user)
+{
+    return user->id != 0 ? data_request_add_user(&call->clients->request, start, *user) : 0;
+}
+
 uint32_t database_flags(const struct command *c)
 {
     if (c->flags & CMD_SCRIPT)
@@ -487,21 +517,30 @@ int database_add_cache_flush(const struct call *call, struct buf *request)
     return data_request_add_command(request, argc + 1, argv);
 }
 
+static int add_command(struct call *call, struct buf *request)
+{
+    if (call->command->flags & CMD_SCRIPT)
+        return scripts_encode(call, &(struct scripts_overlay){0}, request);
+    if (call->command->flags & CMD_FILTERS_KEYS)
+        return add_filtered_command(call, request);
+    if (database_flushes_only_cache(call))
+        return database_add_cache_flush(call, request);
+    return data_request_add_pooled(request, call->argc, call->argv);
+}
+
 static int encode_command(struct call *call, struct pending *p)
 {
     struct buf *request = &call->clients->request;
+    struct data_user user = {};
     int rc = database_needs_rules(call) ? database_add_rules(call) : 0;
+    size_t start = buf_len(request);
 
     rc = rc != 0 ? rc
                  : data_request_begin(request, DATA_REQUEST_COMMAND,
                                       database_counted_protocol(call, p), 0);
-    if (rc == 0 && call->command->flags & CMD_SCRIPT)
-        return scripts_encode(call, &(struct scripts_overlay){0}, request);
-    if (rc == 0 && call->command->flags & CMD_FILTERS_KEYS)
-        return add_filtered_command(call, request);
-    if (rc == 0 && database_flushes_only_cache(call))
-        return database_add_cache_flush(call, request);
-    return rc != 0 ? rc : data_request_add_pooled(request, call->argc, call->argv);
+    rc = rc != 0 ? rc : add_command(call, request);
+    database_note_user(call, &user);
+    return rc != 0 ? rc : database_add_user(call, start, &user);
 }
 
 static uint32_t blocking_flags(const struct command *c)

@@ -94,6 +94,13 @@ pending_answer_fn database_answer_command;
 /* Begin a request that has a script with the rules of the connection's user (workers/script/script_runner.h). */
 int database_add_rules(const struct call *call);
 
+/* A request that may use a lease names its user. Start with *user all zero, and note each command of the request. Then end the
+ * request, whose kind is at offset `start`. The second returns 0 or the error of buf_append(). */
+struct data_user;
+void database_note_user(const struct call *call, struct data_user *user);
+[[nodiscard]] int database_add_user(const struct call *call, size_t start,
+                                    const struct data_user *user);
+
 /* The enum group_request_flags of a command that goes to the leader. */
 uint32_t database_flags(const struct command *c);
 

@@ -40,8 +40,19 @@ bool database_revoke_wait(struct conn *conn, enum blocking_end end)
     return write;
 }
 
+/* Only the leader knows whether the lease is the user's own. */
+static bool may_have_lost_lease(const struct call *call, const struct acl_user *before)
+{
+    const struct command *c = call->command;
+    const struct conn *conn = call->conn;
+
+    return c->key_flags & KEY_USES_LEASE &&
+           acl_check_every_key(before, conn->database, c, call->argc, call->argv) &&
+           !acl_check_every_key(conn->user, conn->database, c, call->argc, call->argv);
+}
+
 /* Without memory for the check, the wait ends too. */
-static enum blocking_end check_command(struct conn *conn)
+static enum blocking_end check_command(struct conn *conn, const struct acl_user *before)
 {
     struct call call = {.conn = conn,
                         .clients = conn->clients,
@@ -54,7 +65,10 @@ static enum blocking_end check_command(struct conn *conn)
     if (data_request_take_command(&encoded, &argv, &call.argc) == 0) {
         call.argv = (const struct slice *)(const void *)buf_head(&argv);
         conn->block.verdict = command_check_acl(&call);
-        end = conn->block.verdict == ACL_ALLOWED ? BLOCKING_NOT_CANCELLED : BLOCKING_DENIED;
+        if (conn->block.verdict != ACL_ALLOWED)
+            end = BLOCKING_DENIED;
+        else if (!may_have_lost_lease(&call, before))
+            end = BLOCKING_NOT_CANCELLED;
     }
     buf_free(&argv);
     return end;
@@ -66,7 +80,7 @@ void database_follow_user(struct conn *conn, const struct acl_user *before)
         return;
     enum blocking_end end = conn->block.watches && !has_same_rules(before, conn->user)
                                 ? BLOCKING_ACL
-                                : check_command(conn);
+                                : check_command(conn, before);
 
     if (end != BLOCKING_NOT_CANCELLED)
         database_revoke_wait(conn, end);
