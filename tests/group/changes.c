@@ -48,9 +48,36 @@ static struct string {
     struct slice bytes;
 } strings[CHANGES];
 
-static uint32_t page_count, string_count, row_count, change_count;
+static uint64_t lost_revisions[CHANGES];
+
+static uint32_t page_count, string_count, row_count, change_count, lost_count;
 
 /* The readers. */
+
+static bool is_lost(uint64_t revision)
+{
+    for (uint32_t i = 0; i < lost_count; i++)
+        if (lost_revisions[i] == revision)
+            return true;
+    return false;
+}
+
+void changes_note_lost(uint64_t revision)
+{
+    ASSERT(lost_count < CHANGES);
+    if (!is_lost(revision))
+        lost_revisions[lost_count++] = revision;
+}
+
+/* Does a COMPACTED error name the end of a lost segment that the reader has not passed? */
+static bool names_lost_segment(struct slice error, uint64_t read_revision)
+{
+    static const char words[] = "starts after ";
+    const char *found = memmem(error.data, error.len, words, strlen(words));
+    uint64_t revision = found != nullptr ? strtoull(found + strlen(words), nullptr, 10) : 0;
+
+    return revision > read_revision && is_lost(revision);
+}
 
 static void on_page(struct request *r)
 {
@@ -59,7 +86,8 @@ static void on_page(struct request *r)
 
     reader->compacted = replied(r, "-COMPACTED");
     if (reader->compacted && world.profile.settings.change_retention > 1u << 20 &&
-        !world.ran_short && !world.has_lost_segment && world.era[COORDINATION_GROUP] == 1)
+        !world.ran_short && !names_lost_segment(r->reply, reader->revision) &&
+        world.era[COORDINATION_GROUP] == 1)
         world_fail("change stream: a revision is refused although it is retained");
     if (!replied(r, "*"))
         return;

@@ -49,6 +49,8 @@ void locks_step(void);
 void locks_check(void);
 void locks_drill(struct node *leader, bool may_kill);
 void changes_step(void);
+/* A disk has said that it has lost the segment which ends at this revision. */
+void changes_note_lost(uint64_t revision);
 void changes_check(void);
 void streams_step(void);
 void streams_check(void);

@@ -12,6 +12,7 @@
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "tests/group/archives/archives.h"
+#include "tests/group/coordination.h"
 #include "tests/group/scenes.h"
 #include "tests/raft/timeline.h"
 
@@ -363,7 +364,8 @@ static bool is_lost(struct data_row row)
 {
     bool lost = world.profile.coordination && world.seed % 8 == 5 && stub_hash(row) % 16 == 1;
 
-    world.has_lost_segment |= lost;
+    if (lost)
+        changes_note_lost(data_change_revision_of(row.key));
     return lost;
 }
 

@@ -172,7 +172,6 @@ struct world {
     bool archives;             /* the run is that of archive_run.c */
     bool splits;               /* it has the splits of split_run.c */
     bool bootstrap_lost;       /* the network loses the requests to bootstrap a shard */
-    bool has_lost_segment;     /* a disk has said so of a stub */
     bool ran_short;            /* of disk space or memory, at some time */
     bool starving;             /* allocations of the running worker may fail */
     bool fails_over;           /* the drill of failover.c has begun, */
