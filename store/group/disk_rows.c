@@ -109,6 +109,7 @@ void disk_rows_free(struct disk_rows *r)
     disk_table_free(&r->live);
     disk_table_free(&r->frozen);
     buf_free(&r->stubs.marks);
+    buf_free(&r->stubs.segment);
     free(r->work.walk_memory);
     free(r);
 }

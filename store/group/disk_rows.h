@@ -44,6 +44,7 @@ struct disk_pinned {
 struct disk_stubs {
     uint64_t first, last; /* they name only entries in this range; `first` is 0 if there is none */
     struct buf marks;     /* of struct disk_stub_mark, oldest first */
+    struct buf segment;   /* the one that a reader has just got from the log */
 };
 
 /* The stubs of all entries up to this one end at this revision or before. */

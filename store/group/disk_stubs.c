@@ -87,26 +87,40 @@ static void count_unflushed(struct disk_replica *r, uint64_t bytes, uint64_t now
     r->unflushed_bytes += bytes;
 }
 
-/* Put the entry's segment, unless the stream starts after it: its row may be deleted. *bytes grows by the work that was done.
- * -ERR_AGAIN while the entry is loaded or memory is short. */
-static int restore(struct disk_replica *r, uint64_t index, uint64_t floor, size_t *bytes)
+/* The effects of an entry that a stub may name. *bytes grows by the work that was done. -ERR_AGAIN while the entry is loaded. */
+static int load_effects(struct disk_replica *r, uint64_t index, struct slice *effects,
+                        size_t *bytes)
 {
     struct raft_entry entry;
-    struct data_effect effect;
 
     ASSERT(index > r->log.state.base.point.index && index <= r->rows->applied.point.index);
-    if (disk_replica_tables_full(r, r->rows)) {
-        r->flush_wanted |= !r->rows->flushing && r->unflushed_bytes > 0;
-        return -ERR_AGAIN;
-    }
     int err = disk_log_entry_at(&r->log, index, &entry);
 
     if (err != 0)
         return err;
     *bytes += DISK_ENTRY_HEAD + entry.data.len;
-    if (entry.kind != RAFT_ENTRY_DATA || group_fragment_of(&entry) != GROUP_FRAGMENT_NONE)
-        return 0;
-    const struct slice effects = group_fragment_effects(&entry);
+    *effects = entry.kind == RAFT_ENTRY_DATA && group_fragment_of(&entry) == GROUP_FRAGMENT_NONE
+                   ? group_fragment_effects(&entry)
+                   : (struct slice){};
+    return 0;
+}
+
+/* Put the entry's segment, unless the stream starts after it: its row may be deleted. *bytes grows by the work that was done.
+ * -ERR_AGAIN while the entry is loaded or memory is short. */
+static int restore(struct disk_replica *r, uint64_t index, uint64_t floor, size_t *bytes)
+{
+    struct data_effect effect;
+    struct slice effects;
+
+    ASSERT(!r->between_fragments);
+    if (disk_replica_tables_full(r, r->rows)) {
+        r->flush_wanted |= !r->rows->flushing && r->unflushed_bytes > 0;
+        return -ERR_AGAIN;
+    }
+    int err = load_effects(r, index, &effects, bytes);
+
+    if (err != 0)
+        return err;
     struct slice rest = effects;
 
     for (size_t at = 0; data_effects_next_logged(&rest, &effect) == 0;
@@ -116,7 +130,7 @@ static int restore(struct disk_replica *r, uint64_t index, uint64_t floor, size_
         if (disk_rows_apply_entry(r->rows, slice_of(effects.data, effects.len - rest.len), at, 0) !=
             0)
             return -ERR_AGAIN;
-        count_unflushed(r, entry.data.len, clock_mono_us());
+        count_unflushed(r, effects.len, clock_mono_us());
     }
     return 0;
 }
@@ -141,6 +155,27 @@ static bool can_be_refilled(const struct disk_replica *r)
              applied->config.era == r->lost_log.era));
 }
 
+/* A reader changes no row, so it can also read between two fragments. */
+static int read_from_log(struct disk_replica *r, uint64_t index, struct slice key,
+                         struct slice *value)
+{
+    struct buf *segment = &r->rows->stubs.segment;
+    struct data_effect effect;
+    struct slice effects;
+
+    if (load_effects(r, index, &effects, &(size_t){}) != 0)
+        return -ERR_COLD;
+    for (struct slice rest = effects; data_effects_next_logged(&rest, &effect) == 0;) {
+        if (effect.kind != DATA_EFFECT_SEGMENT || !slice_equal(effect.row.key, key))
+            continue;
+        int err = data_effects_assemble(effects, &effect, segment, &(size_t){});
+
+        *value = buf_slice(segment);
+        return err == 0 ? 0 : -ERR_COLD;
+    }
+    return -ERR_NOTFOUND;
+}
+
 int disk_stubs_get(struct disk_replica *r, struct slice key, struct slice *value)
 {
     struct data_stub stub;
@@ -154,14 +189,9 @@ int disk_stubs_get(struct disk_replica *r, struct slice key, struct slice *value
         return -ERR_NOTFOUND;
     /* The reader will want the next ones too. */
     r->plain_until_us = clock_mono_us() + PLAIN_US;
-    err = restore(r, stub.index, state_of(r).changes_floor, &(size_t){0});
+    err = read_from_log(r, stub.index, key, value);
     disk_replica_wake(r);
-    if (err != 0)
-        return -ERR_COLD;
-    err = disk_rows_get(r->rows, key, value);
-    return err == 0 && data_change_decode_stub((struct data_row){key, *value}, &stub)
-               ? -ERR_NOTFOUND
-               : err;
+    return err;
 }
 
 /* Pass the entries whose stubs the leader has deleted. */
@@ -190,6 +220,9 @@ static uint64_t restore_some(struct disk_replica *r, uint64_t now_us)
     const struct data_state state = state_of(r);
     uint64_t quiet_us = r->stubbed_us + QUIET_US;
 
+    /* A trim's deletes can be in an earlier fragment than its floor. A restore would then put a deleted segment back. */
+    if (r->between_fragments)
+        return now_us + RETRY_US;
     skip_entries(s, state.changes_floor);
     if (has_lost_segments(r) && can_be_refilled(r)) {
         r->rows->error = -ERR_CORRUPT;
@@ -218,6 +251,7 @@ uint64_t disk_stubs_advance(struct disk_replica *r, uint64_t now_us)
     struct disk_rows *rows = r->rows;
     uint64_t due_us = rows->stubs.first != 0 && !r->damaged ? restore_some(r, now_us) : DISK_NEVER;
 
+    buf_free(&rows->stubs.segment);
     if (rows->stubs.first > rows->stubs.last) {
         rows->stubs.first = 0;
         buf_free(&rows->stubs.marks);
