@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/limits.h"
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_extent.h"
@@ -550,8 +551,9 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
 
         if (data_pin_collect(txn, &pins, old[count].revision, &bytes) && more)
             more = data_txn_seek(txn, prefix, segment_key(&next, old[count].revision + 1, 0), &row);
-        if (bytes > state->changes_bytes)
-            data_txn_fail(txn, -ERR_CORRUPT);
+        /* Stored counts can be too low, which only lengthens the stream. The count must not reach 0 before the last segment
+         * goes, because the pins of the others would no longer hold. */
+        state->changes_bytes = max_u64(state->changes_bytes, bytes + more);
         /* The retention is a minimum. While space is short, it is a maximum. */
         if (txn->error != 0 || (is_short ? state->changes_bytes <= retention
                                          : state->changes_bytes - bytes < retention))

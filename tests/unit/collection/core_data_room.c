@@ -117,11 +117,10 @@ static void a_trim_copies_no_large_items_while_space_is_short(void **state)
     expect("LLEN l", ":1");
 }
 
-static void the_change_stream_shrinks_while_space_is_short(void **state)
-{
-    struct buf changes = {0};
+static struct buf changes;
 
-    (void)state;
+static void store_30_segments(void)
+{
     leader = (struct data_leader){.changes = &changes};
     db.leader.keyspace.leader = &leader;
     for (unsigned i = 0; i < 30; i++) {
@@ -135,6 +134,11 @@ static void the_change_stream_shrinks_while_space_is_short(void **state)
         assert_int_equal(data_change_store(&db.follower.keyspace, segment, &same, SIZE_MAX), 0);
     }
     buf_clear(&changes);
+}
+
+static void the_change_stream_shrinks_while_space_is_short(void **)
+{
+    store_30_segments();
     for (unsigned step = 0; step < 10; step++) {
         assert_true(step > 5 || db.txn.state.changes_floor == 0);
         leader.space = step >= 5 ? SPACE_SHORT : SPACE_AMPLE;
@@ -146,12 +150,34 @@ static void the_change_stream_shrinks_while_space_is_short(void **state)
     buf_free(&changes);
 }
 
+static void a_count_of_the_change_stream_that_is_too_low_is_corrected(void **)
+{
+    bool exact;
+
+    store_30_segments();
+    database_begin(&db)->state.changes_bytes = sizeof large / 2;
+    assert_int_equal(database_end(&db), 0);
+    leader.space = SPACE_EXHAUSTED;
+    for (unsigned step = 0; step < 30; step++) {
+        data_change_trim(database_begin(&db), 1);
+        assert_int_equal(database_end(&db), 0);
+        assert_int_equal(db.txn.state.changes_floor, step + 1);
+        assert_int_equal(db.txn.state.changes_bytes > 0, step < 29);
+    }
+    size_t at = memory_find(&db.leader, slice_of(&(uint8_t){DATA_SPACE_CHANGES}, 1), &exact);
+
+    assert_true(at == db.leader.count || db.leader.rows[at].key.data[0] != DATA_SPACE_CHANGES);
+    buf_free(&changes);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         DATA_TEST(only_new_values_count_as_added_data),
         DATA_TEST(a_trim_copies_no_large_items_while_space_is_short),
+        DATA_TEST(a_count_of_the_change_stream_that_is_too_low_is_corrected),
         DATA_TEST(the_change_stream_shrinks_while_space_is_short),
+        DATA_TEST(a_count_of_the_change_stream_that_is_too_low_is_corrected),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
