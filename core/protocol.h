@@ -50,6 +50,8 @@
 #define PROTOCOL_SHARED_VALUES 10
 /* The first version in which a request names its user, and a lease stores its owner. */
 #define PROTOCOL_LEASE_OWNERS 11
+/* The first version in which a replica records that the damage of its rows is certain. */
+#define PROTOCOL_CERTAIN_DAMAGE 11
 
 struct protocol_range {
     uint8_t oldest, newest;

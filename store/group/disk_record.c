@@ -11,7 +11,8 @@ enum {
     FLAG_ROWS_DAMAGED = 2,
     FLAG_LOST_POWER = 4,
     FLAG_EXTENDED = 8,
-    FLAGS = 15
+    FLAG_DAMAGE_IS_CERTAIN = 16,
+    FLAGS = 31
 };
 enum { POINT_BYTES = 24 };
 
@@ -93,6 +94,7 @@ size_t disk_record_encode_state(const struct disk_state *state, const struct dis
         state->origin,
         state->complete,
         (state->rows_exist ? FLAG_ROWS_EXIST : 0) | (state->rows_damaged ? FLAG_ROWS_DAMAGED : 0) |
+            (state->rows_damaged && state->damage_is_certain ? FLAG_DAMAGE_IS_CERTAIN : 0) |
             (state->lost_power ? FLAG_LOST_POWER : 0) | (is_extended ? FLAG_EXTENDED : 0),
     };
     uint8_t *p = out + DISK_RECORD_HEAD;
@@ -129,6 +131,7 @@ int disk_record_decode_state(const uint8_t *record, struct disk_state *state,
 
     state->rows_exist = flags & FLAG_ROWS_EXIST;
     state->rows_damaged = flags & FLAG_ROWS_DAMAGED;
+    state->damage_is_certain = flags & FLAG_DAMAGE_IS_CERTAIN;
     state->lost_power = flags & FLAG_LOST_POWER;
     if (flags > FLAGS || (flags & FLAG_EXTENDED && len < DISK_STATE_FIXED + 2 * 8))
         return -ERR_VERSION;

@@ -37,6 +37,8 @@ struct disk_state {
     uint64_t complete; /* their complete index at that time */
     bool rows_exist;   /* they were not empty at that time */
     bool rows_damaged;
+    /* Before PROTOCOL_CERTAIN_DAMAGE, a miscounted change stream could set `rows_damaged`. A start verifies such rows again. */
+    bool damage_is_certain;
     uint64_t marker; /* see core/linearizable/group/group_everysec.h */
     bool lost_power; /* as in struct group_disk */
 };

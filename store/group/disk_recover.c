@@ -172,6 +172,19 @@ static int new_rows(struct disk_replica *r, uint64_t id)
     return r->rows == NULL ? -ERR_NOMEM : 0;
 }
 
+/* Rows that are marked as damaged are used again only if the mark may be false, and all of the file proves sound. */
+static int open_marked_rows(struct disk_replica *r, struct disk_state *state)
+{
+    if (state->damage_is_certain || disk_rows_open(r->rows, true) != 0 ||
+        disk_max(r->rows->flushed.applied.point.index, state->origin) < state->base.point.index)
+        return -ERR_CORRUPT;
+    log_notice("%s: the rows in %s were marked as damaged, but all their checksums are right; "
+               "this replica uses them again",
+               group_name(r->group).text, r->dir);
+    state->rows_damaged = false;
+    return 0;
+}
+
 static int open_rows(struct disk_replica *r, struct disk_state *state)
 {
     ASSERT(r->rows == NULL && r->lock_fd >= 0);
@@ -179,8 +192,8 @@ static int open_rows(struct disk_replica *r, struct disk_state *state)
     int err = new_rows(r, state->rows);
 
     if (err == 0)
-        err =
-            state->rows_damaged ? -ERR_CORRUPT : disk_rows_open(r->rows, has_marker(r, "suspect"));
+        err = state->rows_damaged ? open_marked_rows(r, state)
+                                  : disk_rows_open(r->rows, has_marker(r, "suspect"));
     if (err != 0 && err != -ERR_NOTFOUND && err != -ERR_CORRUPT)
         return err;
     if (err != 0 && at_origin && !state->rows_exist) {

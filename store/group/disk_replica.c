@@ -8,6 +8,7 @@
 #include "core/linearizable/data/data_row.h"
 #include "core/linearizable/group/group_everysec.h"
 #include "core/linearizable/group/group_name.h"
+#include "core/protocol.h"
 #include "store/fs/reserve.h"
 #include "store/group/disk_span.h"
 
@@ -329,6 +330,7 @@ static void mark_damaged(void *context)
     r->rows->error = -ERR_CORRUPT;
     r->store->stats.damaged++;
     state.rows_damaged = true;
+    state.damage_is_certain = r->store->protocol >= PROTOCOL_CERTAIN_DAMAGE;
     disk_log_save(&r->log, &state);
     disk_log_sync(&r->log);
 }

@@ -534,6 +534,40 @@ static void damaged_rows_are_rebuilt_from_a_whole_log(void **state)
     rig_catch_up(a);
 }
 
+static void mark_and_reopen(struct rig *r, uint8_t protocol)
+{
+    group_store_set_protocol(r->store, protocol);
+    r->disk->mark_damaged(r->context);
+    reopen(r);
+}
+
+static void sound_rows_that_an_older_protocol_has_marked_are_used_again(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    char path[FILE_PATH];
+
+    start_with_rows(a, path);
+    reopen(a);
+    assert_true(a->image.base > 1);
+    mark_and_reopen(a, PROTOCOL_CERTAIN_DAMAGE - 1);
+    assert_false(a->disk->stored.damaged);
+    rig_catch_up(a);
+    mark_and_reopen(a, PROTOCOL_CERTAIN_DAMAGE);
+    assert_true(a->disk->stored.damaged);
+}
+
+static void damaged_rows_that_an_older_protocol_has_marked_stay_marked(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a;
+    char path[FILE_PATH], text[RIG_KEY_BYTES];
+
+    start_with_rows(a, path);
+    damage_key(a, path, text);
+    reopen(a);
+    mark_and_reopen(a, PROTOCOL_CERTAIN_DAMAGE - 1);
+    assert_true(a->disk->stored.damaged);
+}
+
 /* Runs in a child, like a worker. A crash is allowed once; a wrong answer ends with status 1. */
 static void read_all_or_report(struct rig *r)
 {
@@ -802,6 +836,8 @@ int main(void)
         TEST_BOTH_LAYOUTS(the_scrub_goes_on_after_a_restart),
         TEST_BOTH_LAYOUTS(missing_or_older_rows_are_damaged),
         TEST(damaged_rows_are_rebuilt_from_a_whole_log),
+        TEST_BOTH_LAYOUTS(sound_rows_that_an_older_protocol_has_marked_are_used_again),
+        TEST_BOTH_LAYOUTS(damaged_rows_that_an_older_protocol_has_marked_stay_marked),
         TEST_BOTH_LAYOUTS(damaged_page_headers_give_no_wrong_answer_and_no_crash_loop),
         TEST(a_nearly_full_disk_admits_only_deletes),
         TEST(an_idle_log_notices_that_it_can_grow_again),
