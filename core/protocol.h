@@ -52,6 +52,10 @@
 #define PROTOCOL_LEASE_OWNERS 11
 /* The first version in which a replica records that the damage of its rows is certain. */
 #define PROTOCOL_CERTAIN_DAMAGE 11
+/* The first version in which a leader logs replies of any length, also those to waiters. */
+#define PROTOCOL_LARGE_OUTCOMES 11
+/* The first version in which a leader's successor learns whether it has published all its messages. */
+#define PROTOCOL_EMITTED_MESSAGES 11
 
 struct protocol_range {
     uint8_t oldest, newest;

@@ -12,14 +12,15 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define QUEUES      2
-#define DRILL_MOST  5 /* waiters */
-#define CONSUMERS   8
-#define CALLS       (1u << 14)
-#define POPS        (1u << 15)
-#define MARK_SPACE  0x7e
-#define QUIET_MS    (4 * ELECTION_MS) /* two probes, and a new attempt */
-#define PROGRESS_MS 20000
+#define QUEUES       2
+#define DRILL_MOST   5 /* waiters */
+#define CONSUMERS    8
+#define CALLS        (1u << 14)
+#define POPS         (1u << 15)
+#define MARK_SPACE   0x7e
+#define QUIET_MS     (4 * ELECTION_MS) /* two probes, and a new attempt */
+#define PROGRESS_MS  20000
+#define PADDING_MOST 2048
 
 enum call_kind { CALL_PUSH, CALL_WAIT, CALL_LIST };
 enum call_end { END_NONE, END_DONE, END_NOT_DONE, END_UNKNOWN };
@@ -86,12 +87,18 @@ static struct call *submit(struct worker *w, uint32_t group, enum call_kind kind
     struct group_pipeline pipeline = {0};
     struct buf request = {0};
     uint32_t argc = 1, number = call_count + 1;
-    char text[16];
+    char text[PADDING_MOST + 16];
 
     if (w->set == NULL || w->frozen_until_ms > world.now_ms)
         return NULL;
     ASSERT(number < CALLS);
-    snprintf(text, sizeof text, "%u", number);
+    /* The reply with such an element travels in pieces, and so has several rows. */
+    size_t padding =
+        kind == CALL_PUSH && number % 3 == 0 ? 2 * (size_t)world.profile.slice_bytes : 0;
+
+    ASSERT(padding <= PADDING_MOST);
+    memset(text, '.', padding);
+    snprintf(text + padding, sizeof text - padding, "%u", number);
     for (uint32_t q = 0; q < QUEUES; q++)
         if (queues >> q & 1)
             argv[argc++] = queue_name(q);

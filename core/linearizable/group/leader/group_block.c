@@ -4,6 +4,7 @@
  *   waiting   0x01, then the varints index, serial, type, needs_keys and the bytes of the key ids,
  *             then those ids, then the request
  *   served    0x02, then the outcome
+ *   in pieces 0x03, then the varints pieces and bytes of a large outcome; each piece has a row of its own
  *
  * The entry that serves a waiter also changes its row, so any later leader knows the outcome.
  *
@@ -14,19 +15,21 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_request.h"
 #include "core/linearizable/stream/stream.h"
+#include "core/protocol.h"
 
 #define RESUME_CHECK_MS 10
 
 /* The work, in slices, that a waiter may do while its session has a window of replies to deliver. */
 #define BACKED_UP_SLICES 4
 
-enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_NUMBERS = 5 };
+enum { ROW_WAITING = 1, ROW_SERVED = 2, ROW_IN_PIECES = 3, ROW_NUMBERS = 5 };
 
 /* A decoded row. The slices are valid until the next use of the rows. */
 struct waiter_row {
     bool waiting;
     struct slice ids, request;
-    struct slice outcome; /* unless it is waiting */
+    struct slice outcome; /* unless it is waiting, or in pieces */
+    uint64_t pieces, bytes;
     struct group_waiter fields;
 };
 
@@ -146,10 +149,16 @@ static int load_row(struct group_batch *b, struct group_session *session, uint64
     *row = (struct waiter_row){.outcome = slice_of(unknown, sizeof unknown)};
     if (rc != 0)
         return rc == -ERR_NOTFOUND || rc == -ERR_IO || rc == -ERR_COLD ? 0 : rc;
-    if (rest.len < 2 || (rest.data[0] != ROW_WAITING && rest.data[0] != ROW_SERVED))
+    if (rest.len < 2 || rest.data[0] < ROW_WAITING || rest.data[0] > ROW_IN_PIECES)
         return -ERR_CORRUPT;
-    row->waiting = rest.data[0] == ROW_WAITING;
+    uint8_t kind = rest.data[0];
+
+    row->waiting = kind == ROW_WAITING;
     row->outcome = rest = slice_of(rest.data + 1, rest.len - 1);
+    if (kind == ROW_IN_PIECES &&
+        (!varint_take(&rest, &row->pieces) || !varint_take(&rest, &row->bytes) ||
+         row->pieces == 0 || row->pieces > row->bytes || row->bytes > LIMIT_GROUP_LARGE))
+        return -ERR_CORRUPT;
     if (!row->waiting)
         return 0;
     for (unsigned i = 0; i < ROW_NUMBERS; i++)
@@ -198,6 +207,59 @@ static int write_waiting(struct group_batch *b, const struct group_waiter *w, st
     const struct slice parts[] = {slice_of(head, (size_t)(p - head)), ids, request};
 
     return write_row(b, w->session, w->number, parts, 3);
+}
+
+static struct slice piece_key(struct data_row_key *key, const struct group_session *session,
+                              uint64_t number, uint64_t piece)
+{
+    group_dedup_waiter_key(key, session->id, number);
+    return data_row_add_number(key, piece, 4);
+}
+
+/* Copy a served waiter's outcome to lead->reply. A piece that cannot be read makes it unknown, as in load_row(). */
+static int read_outcome(struct group_batch *b, const struct group_session *session, uint64_t number,
+                        const struct waiter_row *row)
+{
+    struct resp_out *reply = &b->lead->reply;
+    struct data_row_key key;
+    struct slice piece;
+    int rc = 0;
+
+    ASSERT(!row->waiting && resp_len(reply) == 0);
+    if (row->pieces == 0) {
+        resp_raw(reply, row->outcome.data, row->outcome.len);
+        return 0;
+    }
+    if (buf_reserve(&reply->buf, row->bytes) == nullptr)
+        return -ERR_NOMEM;
+    for (uint64_t i = 0; i < row->pieces && (rc == 0 || rc == -ERR_COLD) &&
+                         b->cold.misses < GROUP_DEDUP_PIECES_AHEAD;
+         i++) {
+        if (row->bytes > LIMIT_GROUP_REQUEST)
+            group_set_expect_pause(b->set);
+        b->accesses++;
+        rc = group_cold_get(b, piece_key(&key, session, number, i), &piece);
+        if (rc == 0 && b->cold.misses == 0)
+            resp_raw(reply, piece.data, piece.len);
+    }
+    if (rc == -ERR_IO || rc == -ERR_NOTFOUND || b->cold.misses > 0) {
+        resp_clear(reply);
+        resp_raw(reply, unknown, sizeof unknown);
+        return 0;
+    }
+    return rc == 0 && resp_len(reply) != row->bytes ? -ERR_CORRUPT : rc;
+}
+
+static int delete_rows(struct group_batch *b, const struct group_session *session, uint64_t number,
+                       const struct waiter_row *row)
+{
+    struct data_row_key key;
+    int rc = write_row(b, session, number, nullptr, 0);
+
+    for (uint64_t i = 0; rc == 0 && i < row->pieces; i++)
+        rc = group_rows_delete(b->rows, piece_key(&key, session, number, i));
+    b->accesses += row->pieces;
+    return rc;
 }
 
 /* The requests of a session. Each writes lead->reply, and returns an error only if the batch must end. */
@@ -288,8 +350,8 @@ static int follow_up(struct group_batch *b, struct group_session *session, uint8
                      uint64_t number)
 {
     ASSERT(step != GROUP_STEP_BLOCK && step <= GROUP_STEP_RELEASE);
-    struct waiter_row row = {0};
-    int rc = step == GROUP_STEP_RELEASE ? 0 : load_row(b, session, number, &row);
+    struct waiter_row row;
+    int rc = load_row(b, session, number, &row);
 
     if (rc != 0 || b->cold.misses > 0)
         return rc;
@@ -303,10 +365,9 @@ static int follow_up(struct group_batch *b, struct group_session *session, uint8
     if (step == GROUP_STEP_RELEASE || row.waiting ||
         (step == GROUP_STEP_CANCEL && GROUP_BUG(CANCEL_DROPS_REPLY))) {
         reply_with(b, GROUP_OUTCOME_GONE);
-        return write_row(b, session, number, NULL, 0);
+        return delete_rows(b, session, number, &row);
     }
-    resp_raw(&b->lead->reply, row.outcome.data, row.outcome.len);
-    return 0;
+    return read_outcome(b, session, number, &row);
 }
 
 void group_block_free_wait(struct data_wait *wait)
@@ -406,7 +467,7 @@ static enum group_retry retry(struct group_batch *b, const struct group_waiter *
     if ((b->error = load_row(b, waiter->session, waiter->number, &row)) != 0)
         return GROUP_RETRY_WAITS;
     if (!row.waiting) {
-        resp_raw(&l->reply, row.outcome.data, row.outcome.len);
+        b->error = read_outcome(b, waiter->session, waiter->number, &row);
         return GROUP_RETRY_ENDED;
     }
     buf_clear(&l->script);
@@ -442,6 +503,28 @@ static int store_outcome(struct group_batch *b, const struct group_waiter *waite
 
     ASSERT(waiter->request.len == 0 && reply.len > 0);
     return GROUP_BUG(WAKE_NOT_LOGGED) ? 0 : write_row(b, waiter->session, waiter->number, parts, 2);
+}
+
+/* The pieces bypass lead->effects, which would be one more copy of them. */
+static int store_in_pieces(struct group_batch *b, const struct group_waiter *waiter,
+                           struct slice reply)
+{
+    const size_t most = b->set->options.slice_bytes, pieces = (reply.len + most - 1) / most;
+    uint8_t head[1 + 2 * VARINT_MAX] = {ROW_IN_PIECES};
+    const uint8_t *end = varint_store(varint_store(head + 1, pieces), reply.len);
+    struct data_row_key key;
+    int rc = write_row(b, waiter->session, waiter->number,
+                       &(struct slice){head, (size_t)(end - head)}, 1);
+
+    ASSERT(waiter->request.len == 0 && pieces > 0);
+    for (size_t i = 0; rc == 0 && i < pieces && !GROUP_BUG(WAKE_NOT_LOGGED); i++) {
+        if (reply.len > LIMIT_GROUP_REQUEST)
+            group_set_expect_pause(b->set);
+        rc = group_rows_put(b->rows, piece_key(&key, waiter->session, waiter->number, i),
+                            slice_of(reply.data + i * most, group_min(most, reply.len - i * most)));
+    }
+    b->accesses += pieces;
+    return rc;
 }
 
 /* Returns false if the disk, or the waiter's session, has no room for its reply. After a miss, nothing has changed. */
@@ -486,10 +569,13 @@ static bool serve_waiter(struct group_batch *b, struct group_waiter *waiter,
         return !postponed;
     struct slice whole = group_piece_take_outcome(b, &replies);
     struct slice reply = whole.len > 0 ? whole : group_txn_take_reply(b, &replies);
+    bool stores = !watches && result != GROUP_RETRY_ENDED && b->error == 0;
+    bool in_pieces =
+        stores && whole.len > 0 && ring_protocol(b->set->view) >= PROTOCOL_LARGE_OUTCOMES;
 
-    if (!watches && result != GROUP_RETRY_ENDED && b->error == 0)
-        group_note_error(b, store_outcome(b, waiter, reply));
-    if (b->error != 0 || group_txn_reserve(b, 0, true) != 0 ||
+    if (stores)
+        group_note_error(b, (in_pieces ? store_in_pieces : store_outcome)(b, waiter, reply));
+    if (b->error != 0 || group_txn_reserve(b, in_pieces ? reply.len : 0, true) != 0 ||
         (held = group_batch_hold(b, waiter->session)) == NULL) {
         group_txn_undo(b, false);
         buf_free(&replies);

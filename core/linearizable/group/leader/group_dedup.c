@@ -125,30 +125,22 @@ int group_dedup_find(struct group_rows *rows, const struct group_dedup *dedup,
     return -ERR_NOTFOUND;
 }
 
-int group_dedup_join(struct group_rows *rows, const struct group_dedup *dedup,
-                     struct group_dedup_cursor cursor, struct group_item *reply, struct buf *out)
+int group_dedup_next_piece(struct group_rows *rows, const struct group_dedup *dedup,
+                           struct group_dedup_cursor *cursor, struct group_item *piece)
 {
-    ASSERT(dedup->first_run <= cursor.run && cursor.run < dedup->next_run);
-    if (reply->tag != GROUP_DEDUP_MORE || reply->bytes.len == 0)
-        return 0;
-    buf_clear(out);
-    while (buf_append(out, reply->bytes.data, reply->bytes.len) == 0) {
-        struct slice run;
-        uint64_t number;
+    ASSERT(dedup->first_run <= cursor->run && cursor->run < dedup->next_run);
+    struct slice run;
+    uint64_t number;
+    int rc = get_run(rows, dedup->session_id, ++cursor->run, &run);
 
-        if (reply->tag != GROUP_DEDUP_MORE || COORD_BUG(GROUP_PIECES_NOT_JOINED)) {
-            *reply = (struct group_item){0, buf_slice(out)};
-            return 0;
-        }
-        int rc = get_run(rows, dedup->session_id, ++cursor.run, &run);
-
-        if (rc != 0)
-            return rc;
-        run = slice_of(run.data + RUN_HEADER, run.len - RUN_HEADER);
-        if (!varint_take(&run, &number) || !group_msg_take_item(&run, reply))
-            return -ERR_CORRUPT;
-    }
-    return -ERR_NOMEM;
+    cursor->offset = 0;
+    for (uint64_t i = 1;
+         rc == -ERR_COLD && i < GROUP_DEDUP_PIECES_AHEAD && cursor->run + i < dedup->next_run; i++)
+        (void)get_run(rows, dedup->session_id, cursor->run + i, &run);
+    if (rc != 0)
+        return rc;
+    run = slice_of(run.data + RUN_HEADER, run.len - RUN_HEADER);
+    return varint_take(&run, &number) && group_msg_take_item(&run, piece) ? 0 : -ERR_CORRUPT;
 }
 
 int group_dedup_add(struct group_dedup *dedup, struct buf *run, uint64_t number,
@@ -236,12 +228,19 @@ static int plan_admission(struct group_rows *rows, uint32_t most, struct group_d
 int group_dedup_plan(struct group_rows *rows, const struct group_dedup *dedup, uint64_t floor,
                      uint32_t most, struct group_dedup_plan *plan)
 {
-    for (plan->kept_run = dedup->first_run; plan->kept_run < dedup->next_run; plan->kept_run++) {
+    /* A large reply has thousands of runs, so this is a binary search. */
+    plan->kept_run = dedup->first_run;
+    for (uint64_t end = dedup->next_run; plan->kept_run < end;) {
+        uint64_t middle = plan->kept_run + (end - plan->kept_run - 1) / 2;
         struct slice run;
-        int rc = get_run(rows, dedup->session_id, plan->kept_run, &run);
+        int rc = get_run(rows, dedup->session_id, middle, &run);
 
-        if (rc != 0 || load_le64(run.data) >= floor)
+        if (rc != 0)
             return rc;
+        if (load_le64(run.data) >= floor)
+            end = middle;
+        else
+            plan->kept_run = middle + 1;
     }
     return dedup->exists ? 0 : plan_admission(rows, most, plan);
 }

@@ -7,6 +7,7 @@
  *   run      0x82 session(8) run(8)     its last request's number(8, little-endian); then for each
  *                                       reply its request's number and an item (group_msg.h)
  *   waiter   0x83 session(8) number(8)  see group_block.c
+ *   piece    a waiter's key, piece(4)   a part of its large outcome
  *
  * A run holds the replies that one batch logs for a session. It is deleted once the forwarder has them.
  * A large reply is several items with the same number, each the last of its run.
@@ -25,6 +26,9 @@
 
 /* The tag of each piece of a reply but the last. */
 #define GROUP_DEDUP_MORE ERR_UNKNOWN
+
+/* A reader of a large reply that misses one piece fetches so many. */
+constexpr uint32_t GROUP_DEDUP_PIECES_AHEAD = 32;
 
 /* A session's row. */
 struct group_dedup {
@@ -65,9 +69,16 @@ struct group_dedup_cursor {
 int group_dedup_find(struct group_rows *rows, const struct group_dedup *dedup,
                      struct group_dedup_cursor *cursor, uint64_t number, struct group_item *reply);
 
-/* If group_dedup_find() has found a first piece, make *reply the whole reply, in `out`. */
-int group_dedup_join(struct group_rows *rows, const struct group_dedup *dedup,
-                     struct group_dedup_cursor cursor, struct group_item *reply, struct buf *out);
+static inline bool group_dedup_has_more(struct group_item piece)
+{
+    return piece.tag == GROUP_DEDUP_MORE && piece.bytes.len > 0;
+}
+
+/* Move the cursor to the next piece of a large reply. After -ERR_COLD it has also tried to read some later pieces, so that one
+ * fetch brings them all. */
+[[nodiscard]] int group_dedup_next_piece(struct group_rows *rows, const struct group_dedup *dedup,
+                                         struct group_dedup_cursor *cursor,
+                                         struct group_item *piece);
 
 /* Add a reply or a piece to the run that `run` collects, and raise dedup->done. */
 int group_dedup_add(struct group_dedup *dedup, struct buf *run, uint64_t number,

@@ -3,6 +3,7 @@
 
 #include "base/varint.h"
 #include "core/linearizable/data/data_request.h"
+#include "core/protocol.h"
 
 /* A request is long if it announces so many elements. One that does not announce its work is long after so many slices. */
 #define LONG_ELEMENTS         768
@@ -72,10 +73,18 @@ static bool logs_reply(const struct group_batch *b)
     return b->flags & (GROUP_WRITE | GROUP_KEEP);
 }
 
+/* A reply may be the only copy of what its request has removed, so its length does not matter. The exception is a script or
+ * transaction that has only read. */
+static bool logs_whole_reply(const struct group_batch *b)
+{
+    return resp_len(&b->lead->reply) <= LIMIT_GROUP_LOGGED ||
+           (ring_protocol(b->set->view) >= PROTOCOL_LARGE_OUTCOMES &&
+            (b->flags & (GROUP_KEEP | GROUP_BLOCKS) || buf_len(&b->lead->effects) > 0));
+}
+
 int group_execute_reserve(struct group_batch *b, int rc)
 {
-    size_t len = resp_len(&b->lead->reply);
-    size_t dedup_bytes = 1 + 2 * VARINT_MAX + (len <= LIMIT_GROUP_LOGGED ? len : 0);
+    size_t dedup_bytes = 1 + 2 * VARINT_MAX + (logs_whole_reply(b) ? resp_len(&b->lead->reply) : 0);
 
     b->replica->requests++;
     if ((rc != 0 && !GROUP_BUG(NO_UNDO)) ||
@@ -130,7 +139,7 @@ static struct group_held *choose_message(struct group_batch *b)
 void group_execute_reply(struct group_batch *b, int rc)
 {
     struct group_lead *l = b->lead;
-    bool whole = resp_len(&l->reply) <= LIMIT_GROUP_LOGGED;
+    bool whole = logs_whole_reply(b);
 
     if (rc != 0) {
         l->must_sync = true;
@@ -280,6 +289,11 @@ static void answer_again(struct group_batch *b, struct group_session *session)
     struct group_item outcome = b->earlier_outcome;
 
     b->accesses++;
+    if (group_dedup_has_more(outcome)) { /* join_pieces() has put it into lead->reply */
+        if (!group_piece_start(b, false))
+            group_txn_take_reply(b, &b->answers->replies);
+        return;
+    }
     group_txn_add_item(b, &b->answers->replies, outcome);
     if (outcome.tag == ERR_REROUTE)
         halt(b);
@@ -311,6 +325,28 @@ static int load_dedup(struct group_batch *b, struct group_session *session)
     return rc;
 }
 
+/* The earlier outcome is the first piece of a reply. Copy all pieces to lead->reply. */
+static int join_pieces(struct group_batch *b, struct group_dedup_cursor cursor)
+{
+    struct resp_out *reply = &b->lead->reply;
+    struct group_item piece = b->earlier_outcome;
+    int rc = 0;
+
+    resp_clear(reply);
+    while (rc == 0) {
+        resp_raw(reply, piece.bytes.data, piece.bytes.len);
+        resp_seal_if_large(reply);
+        if (reply->failed || !group_dedup_has_more(piece) || GROUP_BUG(PIECES_NOT_JOINED))
+            break;
+        if (resp_len(reply) > LIMIT_GROUP_REQUEST)
+            group_set_expect_pause(b->set);
+        rc = group_dedup_next_piece(b->rows, &b->dedup, &cursor, &piece);
+    }
+    rc = reply->failed ? -ERR_NOMEM : rc;
+    reply->failed = false;
+    return rc;
+}
+
 static int find_earlier_outcome(struct group_batch *b, struct group_session *session)
 {
     const struct group_dedup *dedup = &b->dedup;
@@ -327,9 +363,8 @@ static int find_earlier_outcome(struct group_batch *b, struct group_session *ses
     }
     b->has_earlier_outcome = true;
     rc = group_dedup_find(b->rows, dedup, &session->cursor, session->first, &b->earlier_outcome);
-    return rc != 0 ? rc
-                   : group_dedup_join(b->rows, dedup, session->cursor, &b->earlier_outcome,
-                                      &b->lead->script);
+    return rc == 0 && group_dedup_has_more(b->earlier_outcome) ? join_pieces(b, session->cursor)
+                                                               : rc;
 }
 
 bool group_execute_look_up(struct group_batch *b)
