@@ -321,17 +321,27 @@ static size_t add_changes(const struct group_copy *copy, struct data_txn *txn, u
     return end;
 }
 
-/* The first retained generation from this one on, or UINT64_MAX. It moves the cursor. */
-static uint64_t next_retained(const struct group_copy *copy, struct data_txn *txn,
-                              uint64_t generation)
+/* The first generation of a table from the one in this key on, or UINT64_MAX. It moves the cursor. */
+static uint64_t next_generation(struct data_txn *txn, struct slice from)
 {
-    struct data_row_key key;
-    struct slice from = data_row_retained(&key, copy->epoch, generation);
     struct data_row row;
 
     return data_txn_seek(txn, slice_of(from.data, DATA_TABLE_PREFIX), from, &row)
                ? generation_of(row.key)
                : UINT64_MAX;
+}
+
+/* The first generation from this one on that the copy skips. A backup must not hold a deleted value that awaits its sweep. */
+static uint64_t next_skipped(const struct group_copy *copy, struct data_txn *txn,
+                             uint64_t generation)
+{
+    struct data_row_key key;
+    uint64_t retained = next_generation(txn, data_row_retained(&key, copy->epoch, generation));
+
+    if (copy->purpose != GROUP_COPY_BACKUP)
+        return retained;
+    return group_min(retained,
+                     next_generation(txn, data_row_garbage(&key, copy->epoch, generation)));
 }
 
 /* A pass of the cursor over the rows of one page. */
@@ -399,19 +409,25 @@ static int add_cursor_row(const struct group_copy *copy, struct pass *p)
     return rc;
 }
 
-/* Move on from an extent if only the change stream needs its string. *retained is the last result of next_retained(). */
-static bool skip_retained(const struct group_copy *copy, struct data_txn *txn, struct slice prefix,
-                          uint64_t *retained, struct pass *p)
+static bool may_be_skipped(const struct group_copy *copy, struct slice key)
 {
-    struct data_place place = data_place_of(p->key);
-    struct data_row_key key;
+    return copy->purpose == GROUP_COPY_BACKUP
+               ? table_of(copy, key, &(size_t){0}) == DATA_TABLE_ELEMENT
+               : data_is_extent(key);
+}
 
-    *retained = next_retained(copy, txn, place.generation);
-    return data_txn_seek_stored(txn, prefix,
-                                *retained == place.generation
-                                    ? data_row_elements(&key, copy->epoch, place.generation + 1)
-                                    : data_extent_key(&key, place),
-                                &p->key, &p->value);
+/* Move on from an element if its value is deleted. *skipped is the last result of next_skipped(). */
+static bool skip_deleted(const struct group_copy *copy, struct data_txn *txn, struct slice prefix,
+                         uint64_t *skipped, struct pass *p)
+{
+    const uint64_t generation = generation_of(p->key);
+    struct data_row_key key = {0};
+
+    data_row_add_bytes(&key, p->key);
+    *skipped = next_skipped(copy, txn, generation);
+    if (*skipped == generation)
+        data_row_elements(&key, copy->epoch, generation + 1);
+    return data_txn_seek_stored(txn, prefix, data_row_slice(&key), &p->key, &p->value);
 }
 
 /* Small rows and values that do not compress take longer for each byte, at both ends. */
@@ -430,7 +446,7 @@ static bool add_rows(struct group_copy *copy, struct data_txn *txn, struct slice
 {
     struct slice from = data_row_slice(&copy->cursor);
     struct group_page *page = p->page;
-    uint64_t retained = 0;
+    uint64_t skipped = 0;
 
     ASSERT(prefix.len > 0 && p->least <= p->most && p->most <= GROUP_COPY_PAGE_MOST);
     from = slice_compare(from, prefix) > 0 ? from : prefix;
@@ -443,9 +459,9 @@ static bool add_rows(struct group_copy *copy, struct data_txn *txn, struct slice
         size_t bytes = p->key.len + p->value.plain_len;
         uint64_t generation = generation_of(p->key);
 
-        if (data_is_extent(p->key) && generation >= retained) {
-            found = skip_retained(copy, txn, prefix, &retained, p);
-            page->read += retained == generation ? bytes : 0;
+        if (generation >= skipped && may_be_skipped(copy, p->key)) {
+            found = skip_deleted(copy, txn, prefix, &skipped, p);
+            page->read += skipped == generation ? bytes : 0;
             continue;
         }
         page->read += bytes;

@@ -5,7 +5,8 @@
  * needs no read transaction and writes nothing. It ends with the leader's term.
  *
  * A page's records are effects on the keys of core/linearizable/value/data_restore.h. A copy has the heads of one shard's keys.
- * An element row does not name its key, so a copy has all elements, and a garbage row for those of other keys. */
+ * An element row does not name its key, so a copy has all elements, and a garbage row for those of other keys. A backup skips
+ * the elements that are garbage already. */
 #ifndef CLOCKWISE_CORE_GROUP_GROUP_COPY_H
 #define CLOCKWISE_CORE_GROUP_GROUP_COPY_H
 

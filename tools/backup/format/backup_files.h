@@ -43,7 +43,7 @@ enum {
 /* Which users a backup has. */
 enum archive_users {
     ARCHIVE_USERS_UNRECORDED, /* none: it predates backups of users */
-    ARCHIVE_USERS_DENIED,     /* none: its user might not read them */
+    ARCHIVE_USERS_DENIED,     /* none: its user might not read them, or has passed --skip-users */
     ARCHIVE_USERS_DAMAGED,    /* none: it was made from a damaged catalog */
     ARCHIVE_USERS_CHANGED, /* it was made from a catalog that lacks the users of the nodes' files */
     ARCHIVE_USERS_ALL
@@ -139,9 +139,10 @@ struct archive_stream {
     const struct archive_file *expected;
     char name[ARCHIVE_NAME];
     int fd;
-    struct pack_stream packed; /* in place of `fd` */
-    struct buf block;          /* what archive_read() has read */
-    struct buf expanded;       /* the records of its batch */
+    struct pack_stream packed;           /* in place of `fd` */
+    struct buf block;                    /* what archive_read() has read */
+    struct buf expanded;                 /* the records of its batch */
+    struct batch_block_recoder *recoder; /* owned */
 };
 
 /* Create a file, or empty it. Only the fields of `file` that name it are set. Call archive_stream_close() in either case. */
@@ -150,7 +151,7 @@ bool archive_write_begin(struct archive_stream *s, struct archive *a, struct arc
 /* Write whole records as one block. */
 bool archive_write(struct archive_stream *s, struct slice records);
 
-/* Write a row batch as one block (batch_block.h). */
+/* Write a row batch as one block, with dictionaries of this file in place of its own (batch_block.h). */
 bool archive_write_batch(struct archive_stream *s, struct slice batch);
 
 /* Sync the file, and enter s->file in the manifest. */

@@ -4,7 +4,15 @@
 #include "base/err.h"
 #include "core/available/object/object_backup.h"
 #include "store/row/bucket.h"
+#include "store/runs/packed_plan.h"
 #include "tools/backup/format/backup_files.h"
+
+#include <stdlib.h>
+
+struct batch_block_recoder {
+    struct packed_history history;
+    struct packed_trainer trainer;
+};
 
 void batch_block_add(struct row_batch_writer *w, enum batch_block_kind kind,
                      const struct stored_value *value)
@@ -13,6 +21,40 @@ void batch_block_add(struct row_batch_writer *w, enum batch_block_kind kind,
 
     store_be64(key, (uint64_t)w->rows << 8 | kind);
     row_batch_add(w, slice_of(key + 3, 5), value);
+}
+
+static int recode_rows(struct packed_history *history, struct row_batch batch, struct buf *out)
+{
+    struct buf expanded = {0}, compressed = {0};
+    struct row_batch_writer writer;
+    struct stored_value value;
+    int rc = 0;
+
+    row_batch_begin(&writer, out);
+    for (struct slice key, plain; row_batch_next(&batch, &key, &value);) {
+        if (value.dictionary.id != 0) {
+            if ((rc = stored_value_expand(&value, &expanded, &plain)) != 0)
+                break;
+            value = packed_plan_store(history, plain, value.summary.len, &compressed);
+        }
+        row_batch_add(&writer, key, &value);
+    }
+    buf_free(&expanded);
+    buf_free(&compressed);
+    return rc != 0 ? rc : row_batch_end(&writer);
+}
+
+int batch_block_recode(struct batch_block_recoder **recoder, struct slice batch, struct buf *out)
+{
+    struct row_batch rows;
+    int rc = row_batch_open(&rows, batch);
+
+    if (rc != 0 || rows.dictionary_count == 0)
+        return rc != 0 ? rc : buf_append(out, batch.data, batch.len);
+    if (*recoder == NULL && (*recoder = calloc(1, sizeof **recoder)) == NULL)
+        return -ERR_NOMEM;
+    (*recoder)->history.trainer = &(*recoder)->trainer;
+    return recode_rows(&(*recoder)->history, rows, out);
 }
 
 static int add_object(struct buf *records, struct slice bucket, struct buf *body)

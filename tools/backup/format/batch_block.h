@@ -21,6 +21,13 @@ enum batch_block_kind {
 void batch_block_add(struct row_batch_writer *w, enum batch_block_kind kind,
                      const struct stored_value *value);
 
+/* Builds the dictionaries of one file from its own rows. */
+struct batch_block_recoder;
+
+/* Append a batch to `out`. A node's dictionary may hold the text of deleted values, so the values that use one are
+ * compressed again. *recoder is NULL at first, and the caller frees it. 0, -ERR_NOMEM, or another error if the batch is damaged. */
+int batch_block_recode(struct batch_block_recoder **recoder, struct slice batch, struct buf *out);
+
 /* Decompress each value, and append the records for which the batch stands. 0, -ERR_NOMEM, or another error if it is malformed. */
 int batch_block_expand_objects(struct row_batch batch, struct buf *records);
 

@@ -60,6 +60,8 @@ void archive_stream_close(struct archive_stream *s)
     buf_free(&s->block);
     buf_free(&s->expanded);
     pack_stream_free(&s->packed);
+    free(s->recoder);
+    s->recoder = NULL;
 }
 
 /* Records. */
@@ -148,9 +150,10 @@ bool archive_write_batch(struct archive_stream *s, struct slice batch)
     ASSERT(s->file.kind <= ARCHIVE_ROWS && batch.len > 0);
     s->archive->has_batches = true;
     buf_clear(&s->block);
-    if (buf_append(&s->block, &(uint8_t){BATCH_BLOCK_MARK}, 1) != 0 ||
-        buf_append(&s->block, batch.data, batch.len) != 0)
-        return fail_errno(s, "write", ENOMEM);
+    int rc = buf_append(&s->block, &(uint8_t){BATCH_BLOCK_MARK}, 1);
+
+    if (rc != 0 || (rc = batch_block_recode(&s->recoder, batch, &s->block)) != 0)
+        return archive_fail(s->archive, s->name, "cannot write a row batch: %s", err_text(rc));
     return archive_write(s, buf_slice(&s->block));
 }
 
