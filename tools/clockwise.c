@@ -9,6 +9,7 @@
 #include "base/secret_login.h"
 #include "base/text.h"
 #include "tools/lib_pipeline.h"
+#include "tools/lib_secret.h"
 
 #include <getopt.h>
 #include <stdio.h>
@@ -196,6 +197,12 @@ static int log_in(const struct wish *w, struct pipeline *c)
     return rc;
 }
 
+/* The cluster knows an archive only by its name without credentials, and its errors repeat what they were given. */
+static bool names_archive(const struct wish *w, unsigned i)
+{
+    return i > 0 && strcasecmp(w->words[0], "archives") == 0;
+}
+
 /* Connects, logs in and sends CW.CLUSTER with the given words. Close `c` in every case. */
 static enum outcome request(const struct wish *w, struct pipeline *c, bool patient,
                             struct slice *text)
@@ -204,7 +211,7 @@ static enum outcome request(const struct wish *w, struct pipeline *c, bool patie
     unsigned count = 1;
 
     for (unsigned i = 0; i < w->count; i++)
-        words[count++] = w->words[i];
+        words[count++] = names_archive(w, i) ? secret_hide(w->words[i]) : w->words[i];
     if (w->json)
         words[count++] = "JSON";
     int rc = pipeline_connect(c, &w->conn);
@@ -456,7 +463,6 @@ static const struct subcommand *find_subcommand(int argc, char **argv)
         if (strcmp(argv[optind], table[i]->name) == 0)
             found = table[i];
     }
-    opterr = 1;
     optind = 0;
     return found;
 }
@@ -491,7 +497,9 @@ static int set_connection_option(struct resp_client_conf *conn, int option, char
     switch (option) {
     case 'h':
         conn->host = argument;
-        return 0;
+        /* Errors name the host, and a URL may hold a password. */
+        return strpbrk(argument, "@/") == NULL ? 0
+                                               : wrong("a host is a name or an address, not a URL");
     case 'p':
         conn->port = argument;
         return is_port(argument) ? 0 : wrong("a port is a number from 1 to 65535");
@@ -526,6 +534,24 @@ static int set_connection_option(struct resp_client_conf *conn, int option, char
     }
     conn->tls = true;
     return 0;
+}
+
+/* getopt's own message would repeat the value of a mistyped --password=PW. */
+static int reject_option(const struct subcommand *sub, const struct option *options,
+                         const char *word)
+{
+    char what[128];
+
+    while (options->name != NULL && options->val != optopt)
+        options++;
+    if (options->name != NULL)
+        snprintf(what, sizeof what, "--%s %s", options->name,
+                 options->has_arg == no_argument ? "takes no value" : "needs a value");
+    else if (optopt != 0)
+        snprintf(what, sizeof what, "unknown option -%c", optopt);
+    else
+        snprintf(what, sizeof what, "unknown option %.*s", (int)strcspn(word, "= "), word);
+    return sub != NULL ? subcommand_usage(sub->name, "%s", what) : wrong(what);
 }
 
 int main(int argc, char **argv)
@@ -573,8 +599,8 @@ int main(int argc, char **argv)
                 status = wrong("--timeout needs a duration such as 90, 90s, 1.5m or 2h");
         } else if (sub != NULL && option >= SUBCOMMAND_OPTION) {
             status = sub->option(option, optarg);
-        } else if (sub != NULL && option == '?') {
-            status = subcommand_usage(sub->name, "unknown option");
+        } else if (option == '?') {
+            status = reject_option(sub, options, argv[optind - 1]);
         } else {
             w.conn_given = true;
             status = set_connection_option(&w.conn, option, optarg);

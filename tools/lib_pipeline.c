@@ -94,9 +94,12 @@ int pipeline_log_in(struct pipeline *p, const struct resp_client_conf *conf)
     if (conf->password == NULL)
         return 0;
     p->error = pipeline_call_text(p, words, conf->user != NULL ? 3 : 2, &text);
-    if (p->error == -ERR_DENIED)
-        snprintf(p->client.why, sizeof p->client.why, "%.*s", (int)text.len,
-                 (const char *)text.data);
+    if (p->error != -ERR_DENIED)
+        return p->error;
+    /* A server without AUTH repeats the arguments, and so the password, in its error. */
+    if (text.len > 0 && memmem(text.data, text.len, "unknown command", strlen("unknown command")))
+        text = slice_str("the server has no AUTH command");
+    snprintf(p->client.why, sizeof p->client.why, "%.*s", (int)text.len, (const char *)text.data);
     return p->error;
 }
 

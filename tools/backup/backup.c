@@ -91,6 +91,18 @@ static void report_users(void)
         printf("users: left out\n");
 }
 
+/* A job that checks only the exit status must learn that a restore would bring back no user. */
+static bool check_users(enum archive_users state, const char *stored)
+{
+    if (!backup_users_are_denied(&job, state))
+        return true;
+    job.status = STATUS_FAILED;
+    return job_fail(&job,
+                    "%s is stored, but without the users: give your user +acl|list, or pass "
+                    "--skip-users",
+                    stored);
+}
+
 static bool take_or_verify_backup(const struct subcommand_call *call)
 {
     bool ok = job.verify ? job_archive_ok(&job, archive_open(&job.archive, call->args[0])) &&
@@ -104,7 +116,7 @@ static bool take_or_verify_backup(const struct subcommand_call *call)
         report_users();
         job_summary(&job, job.verify ? "verified" : "backed up");
     }
-    return ok;
+    return ok && (job.verify || check_users(job.archive.users_state, "the backup"));
 }
 
 static bool add_one_point(const struct subcommand_call *call)
@@ -145,6 +157,7 @@ static bool change_archive(const struct subcommand_call *call, struct recovery *
 
     if (ok && incremental)
         archiver_mark_newest(&archiver);
+    ok = ok && (!incremental || check_users(archiver.last.users_state, "the recovery point"));
     /* An unfinished full copy must not delay the exit. */
     if (!archiver_close(&archiver)) {
         fflush(stdout);
@@ -174,6 +187,8 @@ static const char *find_misuse(const struct subcommand_call *call)
         return "--since and --until need --list";
     if (archiver.new_base && !incremental)
         return "--new-base needs --incremental or --follow";
+    if (job.skips_users && (job.verify || lists || (changes_archive && !incremental)))
+        return "--skip-users needs a command that takes a backup";
     if (call->json && !lists)
         return "backup has no --json, except with --list";
     if (!job.verify && !lists && !changes_archive && timeline_is_archive(call->args[0]))
@@ -245,6 +260,7 @@ static const struct option options[] = {{"verify", no_argument, NULL, JOB_VERIFY
                                         {"since", required_argument, NULL, JOB_SINCE},
                                         {"until", required_argument, NULL, JOB_UNTIL},
                                         {"allow-partial", no_argument, NULL, JOB_ALLOW_PARTIAL},
+                                        {"skip-users", no_argument, NULL, JOB_SKIP_USERS},
                                         {"data-dir", required_argument, NULL, JOB_DATA_DIR},
                                         {"rate", required_argument, NULL, JOB_RATE},
                                         {"retry-for", required_argument, NULL, JOB_RETRY_FOR},
@@ -262,7 +278,7 @@ const struct subcommand subcommand_backup = {
         "\n"
         "Copy all databases of a serving cluster into the new or empty directory DIR. The backup\n"
         "holds every write that any data centre had acknowledged before it began, also with one\n"
-        "node down. It has the users and their password hashes if you may run ACL LIST.\n"
+        "node down. It has the users and their password hashes, which needs +acl|list.\n"
         "\n"
         "An ARCHIVE holds many compressed recovery points. It is a directory, or\n"
         "rclone:REMOTE:PATH. A database that is slow or unavailable does not delay the others.\n"
@@ -279,6 +295,7 @@ const struct subcommand subcommand_backup = {
         "  --data-dir DATA_DIR  copy the files of a stopped node, or a superseded copy, instead\n"
         "  --verify             check the files in DIR instead, and say what a partial backup\n"
         "                       lacks; needs no node\n"
+        "  --skip-users         leave out the users; otherwise a backup without them exits with 1\n"
         "  --allow-partial      leave out what is unreachable or damaged, and record "
         "that\n" JOB_OPTIONS_HELP "\n"
         "Exit status: 0 done, 1 failed, 2 cannot connect or log in, 64 wrong usage.\n",

@@ -233,7 +233,7 @@ def only_administrators_may_back_up_and_restore() -> None:
     for verb in ("backup", "restore"):
         tool(TO, verb, "--user", "app", "-a", "secret", BACKUP, status=2, says="NOPERM")
     tool(TO, "restore", "--user", "keeper", "-a", "secret", "--replace", BACKUP, status=1, says="NOPERM")
-    tool(TO, "backup", "--user", "keeper", "-a", "secret", path("again"))
+    tool(TO, "backup", "--user", "keeper", "-a", "secret", "--skip-users", path("again"))
 
 
 @case

@@ -149,7 +149,9 @@ def restoring_the_users_needs_acl_setuser_and_no_other_right() -> None:
     admin("ACL", "SETUSER", "setter", "on", ">sets", "+acl|setuser")
     before = users(admin)
     loader, setter = ["--user", "loader", "-a", "loads"], ["--user", "setter", "-a", "sets"]
-    assert "--users-only" in tool(TO, "restore", *loader, BACKUP, says="loader may not run ACL SETUSER")
+    assert "--users-only" in tool(TO, "restore", *loader, BACKUP, status=1, says="loader may not run ACL SETUSER")
+    equal(admin("GET", "private"), b"data")
+    tool(TO, "restore", *loader, "--replace", "--skip-users", BACKUP)
     tool(TO, "restore", *loader, "--users-only", BACKUP, status=1, says="+acl|setuser")
     tool(TO, "restore", *setter, "--users-only", "--replace-users", BACKUP, status=1, says="+acl|deluser")
     tool(TO, "restore", "--users-only", BACKUP, status=2, says="NOAUTH")
@@ -161,7 +163,7 @@ def restoring_the_users_needs_acl_setuser_and_no_other_right() -> None:
 @case
 def a_backup_without_users_says_so_at_each_step() -> None:
     denied, old = path("denied"), path("old")
-    tool(FROM, "backup", "--user", "keeper", "-a", "keeps", denied, says="+acl|list")
+    tool(FROM, "backup", "--user", "keeper", "-a", "keeps", denied, status=1, says="+acl|list")
     assert not Path(denied, "users.acl").exists()
     shutil.copytree(BACKUP, old, ignore=shutil.ignore_patterns("USERS", "users.acl"))
     for backup, reason in ((denied, "the users are left out of this backup"), (old, "this backup has no users")):
@@ -170,6 +172,34 @@ def a_backup_without_users_says_so_at_each_step() -> None:
         restore("--users-only", backup, status=1, says=reason)
         restore("--quiet", backup, says=reason)
         equal([list(users(admin)), admin("GET", "private")], [["default"], b"data"])
+
+
+@case
+def a_backup_that_skips_the_users_succeeds() -> None:
+    for name, login in (("skipped", ["--user", "keeper", "-a", "keeps"]), ("unwanted", ["-a", "new"])):
+        assert "warning" not in tool(FROM, "backup", *login, "--skip-users", path(name), says="users: left out")
+        assert not Path(path(name), "users.acl").exists()
+
+
+@case
+def an_archive_without_users_fails_and_health_says_so() -> None:
+    keeper, archive = ["backup", "--user", "keeper", "-a", "keeps"], path("archive")
+
+    def is_reported() -> bool:
+        return b"its users or scripts are out of date" in origin("CW.CLUSTER", "HEALTH")
+
+    for _ in range(2):
+        tool(FROM, *keeper, "--incremental", archive, status=1, says="is stored, but without the users")
+        assert is_reported()
+    tool(FROM, *keeper, "--incremental", "--skip-users", archive)
+    assert not is_reported()
+    with running(FROM, *keeper, "--follow", "--every", "100ms", "--quiet", archive) as follower:
+        eventually("health names the users", is_reported)
+        origin("ACL", "SETUSER", "keeper", "+acl|list")
+        eventually("a point has the users", lambda: not is_reported())
+        follower.terminate()
+        equal(follower.wait(120), 0)
+    origin("ACL", "SETUSER", "keeper", "reset", "on", ">keeps", "+cw.backup")
 
 
 @case

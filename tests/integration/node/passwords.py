@@ -160,10 +160,21 @@ def rclone_gets_the_options_of_a_remote_through_its_environment():
     archive = f"rclone::crypt,remote='{folder}/store',password={key}:shop"
     for words in ("-p", cluster.port(1), "backup", "--incremental", archive), ("backup", "--verify", archive):
         status, text = run("clockwise", *words, env=env)
-        equal(status, 0, text)
+        equal([status, key in text, "rclone::crypt~" in text or "--incremental" in words], [0, False, True], text)
     seen = (folder / "seen").read_text()
     equal(["copyto" in seen, "--verify" in seen, key in seen], [True, True, False], seen)
     equal([path.name == "shop" for path in (folder / "store").iterdir()], [False], "the encrypted name:")
+    node = "-p", cluster.port(1)
+    for words in (("backup", "--list", archive + "-typo"), (*node, "restore", "--at", "2001-01-01T00:00:00Z", archive),
+                  (*node, "backup", archive.removeprefix("rclone:")), (*node, "backup", f"s3://me:{key}@bucket"),
+                  ("backup", "--retry-for", "1ms", "--list", f"rclone::unknown,pass={key}:shop"),
+                  ("backup", "--retry-for", "1ms", "--list", f"rclone::local,copy_links={key}:{folder}"),
+                  ("backup", "--retry-for", "1ms", "--list", f"rclone::crypt,remote=':unknown,pass={key}:':shop"),
+                  (*node, "cluster", "archives", "forget", archive + "-typo"),
+                  (f"--pasword={key}", "health"), ("-h", f"redis://:{key}@127.0.0.1", "health")):
+        status, text = run("clockwise", *words, env=env)
+        equal([status != 0, key in text], [True, False], text)
+    equal(run("clockwise", *node, "cluster", "archives", "forget", archive, env=env)[0], 0)
 
 
 if shutil.which("rclone"):

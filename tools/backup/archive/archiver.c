@@ -8,10 +8,12 @@
 #include "base/table.h"
 #include "base/varint.h"
 #include "tools/backup/archive/point_report.h"
+#include "tools/backup/cluster/backup_users.h"
 #include "tools/backup/cluster/key_scan.h"
 #include "tools/backup/format/point_gaps.h"
 #include "tools/backup/format/point_hold.h"
 #include "tools/backup/format/point_time.h"
+#include "tools/lib_secret.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -223,19 +225,19 @@ bool archiver_check_cluster(struct archiver *w)
         return job_fail(
             job,
             "%s is the archive of another cluster, %.*s, and %s belongs to %s: use a new archive",
-            w->path, (int)last->cluster.len, (const char *)last->cluster.data, job->node.address,
-            job->cluster);
+            secret_hide(w->path), (int)last->cluster.len, (const char *)last->cluster.data,
+            job->node.address, job->cluster);
     if (last->cluster_id != 0 && job->cluster_id == 0)
         return job_fail(job,
                         "%s does not report the ID of its cluster yet, so %s may be the archive of "
                         "another cluster",
-                        job->node.address, w->path);
+                        job->node.address, secret_hide(w->path));
     w->is_foreign = (last->cluster_id != 0 && last->cluster_id != job->cluster_id) ||
                     last->db0_linearizable != job->db0_linearizable;
     if (w->is_foreign)
         return job_fail(
             job, "%s is the archive of another cluster, which is also named %s: use a new archive",
-            w->path, job->cluster);
+            secret_hide(w->path), job->cluster);
     return true;
 }
 
@@ -290,7 +292,8 @@ static bool commit_point(struct archiver *w, uint32_t chains)
     w->loaded = w->last.number % TIMELINE_GROUP != 0;
     point_report_send(w->job, w->path, w->every_ms, &w->last,
                       w->schedule.tasks[POINT_SCRIPTS].has_failed ||
-                          w->schedule.tasks[POINT_USERS].has_failed);
+                          w->schedule.tasks[POINT_USERS].has_failed ||
+                          backup_users_are_denied(w->job, w->last.users_state));
     return true;
 }
 

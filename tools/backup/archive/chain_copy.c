@@ -223,6 +223,7 @@ struct chain_copy *chain_copy_new(const struct job *parent, const struct storage
     struct archive *a = &c->job.archive;
 
     c->job.quiet = parent->quiet;
+    c->job.skips_users = parent->skips_users;
     c->job.retry_for_us = parent->retry_for_us;
     c->job.throttle.per_second = parent->throttle.per_second;
     a->path = storage->path;

@@ -1,15 +1,14 @@
 /* Reports recovery points to the cluster. See point_report.h. */
 #include "tools/backup/archive/point_report.h"
 
-#include "base/hash.h"
+#include "tools/lib_secret.h"
 
 #include <inttypes.h>
 #include <libgen.h>
 #include <limits.h>
 #include <stdio.h>
 
-#define RCLONE     "rclone:"
-#define HASH_BYTES 9
+static_assert(SECRET_NAME_BYTES == ARCHIVE_LIST_NAME, "messages and health use one name");
 
 /* A directory that could not be created gets the name that it will have later. */
 static bool resolve_path(const char *archive, char path[PATH_MAX])
@@ -28,23 +27,13 @@ static bool resolve_path(const char *archive, char path[PATH_MAX])
     return true;
 }
 
-/* The status page shows the name without a login, and the options after a comma in an rclone remote may be credentials. A
- * hash stands for whatever is left out. */
+/* The status page shows the name without a login. */
 static void make_name(const char *archive, char name[ARCHIVE_LIST_NAME])
 {
-    bool is_remote = slice_has_prefix(slice_str(archive), slice_str(RCLONE));
-    bool hides_options = archive[0] != '/' && strchr(archive, ':') != NULL; /* also if mistyped */
     char path[PATH_MAX];
-    size_t len = 0;
+    bool is_resolved = !storage_is_remote(archive) && resolve_path(archive, path);
 
-    if (!is_remote && resolve_path(archive, path))
-        archive = path;
-    while (len < ARCHIVE_LIST_NAME - 1 - HASH_BYTES && archive[len] >= ' ' && archive[len] <= '~' &&
-           !(hides_options && (archive[len] == ',' || strncmp(archive + len, "://", 3) == 0)))
-        len++;
-    snprintf(name, ARCHIVE_LIST_NAME, "%.*s", (int)len, archive);
-    if (archive[len] != 0)
-        snprintf(name + len, HASH_BYTES + 1, "~%08x", (uint32_t)hash64(archive, strlen(archive)));
+    secret_make_name(is_resolved ? path : archive, secret_is_in(archive), name);
 }
 
 static void begin_report(struct job *job, const char *archive, uint64_t time_ms, uint64_t every_ms,

@@ -34,9 +34,9 @@ bool backup_users_list(struct job *job, struct buf *text, bool *allowed)
 
 bool backup_users_copy(struct job *job)
 {
-    bool allowed;
+    bool allowed = false;
 
-    if (!backup_users_list(job, &job->archive.users_text, &allowed))
+    if (!job->skips_users && !backup_users_list(job, &job->archive.users_text, &allowed))
         return false;
     return job_archive_ok(
         job, archive_set_users(&job->archive, allowed ? ARCHIVE_USERS_ALL : ARCHIVE_USERS_DENIED));
@@ -46,6 +46,8 @@ bool backup_users_copy_catalog(struct job *job, const struct catalog *catalog, b
 {
     const struct catalog_register *r;
 
+    if (job->skips_users)
+        return job_archive_ok(job, archive_set_users(&job->archive, ARCHIVE_USERS_DENIED));
     for (uint64_t at = 0; (r = catalog_register_next(catalog, CATALOG_USER, &at)) != NULL;)
         if (r->value.len > BIRTH_BYTES &&
             buf_printf(&job->archive.users_text, "user %.*s %.*s\n", (int)r->name.len,
@@ -60,15 +62,22 @@ bool backup_users_copy_catalog(struct job *job, const struct catalog *catalog, b
         job, archive_set_users(&job->archive, all ? ARCHIVE_USERS_ALL : ARCHIVE_USERS_CHANGED));
 }
 
+bool backup_users_are_denied(const struct job *job, enum archive_users state)
+{
+    return state == ARCHIVE_USERS_DENIED && !job->skips_users;
+}
+
 void backup_users_warn(struct job *job)
 {
+    if (job->skips_users)
+        return;
     switch (job->archive.users_state) {
     case ARCHIVE_USERS_UNRECORDED:
         job_warn(job, "this backup has no users, because a release before 0.4.0 made it");
         break;
     case ARCHIVE_USERS_DENIED:
-        job_warn(job, "the users are left out of this backup, because the user who made it may not "
-                      "run ACL LIST. To include them, give that user +acl|list");
+        job_warn(job, "the users are left out of this backup, because it was made with "
+                      "--skip-users, or by a user without +acl|list");
         break;
     case ARCHIVE_USERS_DAMAGED:
         job_warn(job, "the users are left out of this backup, because the node's catalog file was "

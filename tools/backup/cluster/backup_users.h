@@ -14,7 +14,10 @@ bool backup_users_copy(struct job *job);
 struct catalog;
 bool backup_users_copy_catalog(struct job *job, const struct catalog *catalog, bool ordered);
 
-/* Warn if job->archive lacks some or all users, and say why. */
+/* Does a backup in this state lack the users, although the operator has not passed --skip-users? */
+bool backup_users_are_denied(const struct job *job, enum archive_users state);
+
+/* Unless --skip-users is given, warn if job->archive lacks some or all users, and say why. */
 void backup_users_warn(struct job *job);
 
 #endif

@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "core/protocol.h"
 #include "ipc/sockaddr.h"
+#include "tools/lib_secret.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
@@ -34,6 +35,7 @@ int job_option(struct job *job, int val, const char *argument)
     job->verify |= val == JOB_VERIFY;
     job->allow_partial |= val == JOB_ALLOW_PARTIAL;
     job->replace |= val == JOB_REPLACE;
+    job->skips_users |= val == JOB_SKIP_USERS;
     return 0;
 }
 
@@ -635,6 +637,6 @@ void job_summary(struct job *job, const char *verb)
     if (gmtime_r(&started, &tm) != NULL)
         strftime(when, sizeof when, "%F %T UTC", &tm);
     printf("%s %s keys (%s) in %.1f s: %s, cluster %s, %s\n", verb, number_count(count, total),
-           number_bytes(bytes, archive_bytes(a)), progress_seconds(&job->progress), a->path,
-           a->cluster, when);
+           number_bytes(bytes, archive_bytes(a)), progress_seconds(&job->progress),
+           secret_hide(a->path), a->cluster, when);
 }

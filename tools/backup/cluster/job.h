@@ -56,7 +56,7 @@ struct job {
     uint64_t retry_for_us;
     uint32_t timeout_ms;         /* for a reply on a new connection; 0: the default */
     uint64_t store_retry_for_us; /* 0 without --retry-for */
-    bool quiet, verify, allow_partial, replace;
+    bool quiet, verify, allow_partial, replace, skips_users;
     _Atomic bool is_cancelled; /* it has failed with JOB_CANCELLED */
     uint32_t only;             /* a bit for each database of --db; 0: all */
     struct throttle throttle;

@@ -5,6 +5,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/paths.h"
+#include "tools/lib_secret.h"
 
 #include <ctype.h>
 #include <dirent.h>
@@ -42,8 +43,8 @@ bool archive_fail(struct archive *a, const char *name, const char *format, ...)
     char text[384];
 
     FORMAT_ARGUMENTS(text, sizeof text, format);
-    snprintf(a->why, sizeof a->why, "%.4096s%s%s: %s", a->path, name != NULL ? "/" : "",
-             name != NULL ? name : "", text);
+    snprintf(a->why, sizeof a->why, "%.4096s%s%s: %s", secret_hide(a->path),
+             name != NULL ? "/" : "", name != NULL ? name : "", text);
     return false;
 }
 

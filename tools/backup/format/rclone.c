@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/number.h"
 #include "base/paths.h"
+#include "tools/lib_secret.h"
 #include "tools/lib_subcommand.h"
 
 #include <errno.h>
@@ -30,6 +31,8 @@
 enum { SPAWN_FAILED = -1, SPAWN_STALLED = -2 };
 enum { EXIT_NO_DIRECTORY = 3, EXIT_NO_FILE = 4, EXIT_NOT_STARTED = 127 };
 
+static const char *hidden_remote;
+
 void rclone_set_defaults(void)
 {
     setenv("RCLONE_CONTIMEOUT", "10s", 0);
@@ -45,6 +48,7 @@ const char *rclone_hide_options(const char *remote)
 {
     if (remote[0] == 0 || remote[1 + strcspn(remote + 1, ",:")] != ',')
         return remote;
+    hidden_remote = remote;
     setenv("RCLONE_CONFIG_CLOCKWISE_ARCHIVE_TYPE", "alias", 0);
     setenv("RCLONE_CONFIG_CLOCKWISE_ARCHIVE_REMOTE", remote, 0);
     return RCLONE_ALIAS;
@@ -151,11 +155,12 @@ static bool read_output(int fd, struct buf *out)
     }
 }
 
-/* The last entry of rclone's log has the reason. It starts with a time, and may have several lines. */
-static void describe_failure(int log_fd, int status, char why[RCLONE_WHY])
+/* The last entry of rclone's log has the reason. It starts with a time, and may have several lines. It may repeat credentials,
+ * so only `why` may be printed. */
+static void describe_failure(int log_fd, int status, char why[RCLONE_WHY], char raw[RCLONE_WHY])
 {
     const size_t stamp = strlen("2006/01/02 15:04:05 ");
-    struct buf log = {0};
+    struct buf log = {0}, shown = {0};
 
     if (WIFSIGNALED(status)) {
         snprintf(why, RCLONE_WHY, "rclone was killed by signal %d", WTERMSIG(status));
@@ -174,9 +179,15 @@ static void describe_failure(int log_fd, int status, char why[RCLONE_WHY])
         for (size_t i = start; i < len; i++)
             if ((uint8_t)text[i] < ' ')
                 text[i] = ' ';
-        snprintf(why, RCLONE_WHY, "rclone: %.*s", (int)(len - start), text + start);
+        snprintf(raw, RCLONE_WHY, "%.*s", (int)(len - start), text + start);
+        if (secret_scrub(slice_of(text + start, len - start), hidden_remote, &shown) == 0 &&
+            buf_len(&shown) > 0)
+            snprintf(why, RCLONE_WHY, "rclone: %.*s", (int)buf_len(&shown), buf_head(&shown));
+        else
+            snprintf(why, RCLONE_WHY, "rclone exited with status %d", WEXITSTATUS(status));
     }
     buf_free(&log);
+    buf_free(&shown);
 }
 
 /* rclone's exit status does not tell these apart. An unknown message only costs more attempts. */
@@ -226,6 +237,7 @@ enum rclone_result rclone_run(const char *const *words, struct slice input, unsi
 {
     int fds[STREAMS], opened = 0, status = SPAWN_FAILED;
     uint64_t limit_us = deadline_us(stalls);
+    char raw[RCLONE_WHY] = "";
 
     while (opened < STREAMS && (fds[opened] = memfd_create("rclone", MFD_CLOEXEC)) >= 0)
         opened++;
@@ -239,10 +251,10 @@ enum rclone_result rclone_run(const char *const *words, struct slice input, unsi
     else if (status == SPAWN_FAILED)
         snprintf(why, RCLONE_WHY, "cannot run rclone: %s", strerror(errno));
     else if (status > 0)
-        describe_failure(fds[STDERR_FILENO], status, why);
+        describe_failure(fds[STDERR_FILENO], status, why, raw);
     while (opened > 0)
         close(fds[--opened]);
     if (status < 0)
         return status == SPAWN_STALLED ? RCLONE_STALLED : RCLONE_FAILED;
-    return status == 0 ? RCLONE_OK : classify(status, why);
+    return status == 0 ? RCLONE_OK : classify(status, raw[0] != 0 ? raw : why);
 }

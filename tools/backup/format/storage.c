@@ -8,6 +8,7 @@
 #include "base/text.h"
 #include "store/fs/file.h"
 #include "tools/backup/format/storage_retry.h"
+#include "tools/lib_secret.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -59,7 +60,7 @@ bool storage_fail(struct storage *s, const char *folder, const char *name, const
     char path[PATH_MAX], text[STORAGE_WHY - PATH_MAX - 2];
 
     FORMAT_ARGUMENTS(text, sizeof text, format);
-    snprintf(s->why, sizeof s->why, "%s: %s", join(s->path, folder, name, path), text);
+    snprintf(s->why, sizeof s->why, "%s: %s", join(secret_hide(s->path), folder, name, path), text);
     return false;
 }
 

@@ -4,6 +4,7 @@
 #include "base/clock.h"
 #include "base/number.h"
 #include "base/rand.h"
+#include "tools/lib_secret.h"
 
 #include <poll.h>
 #include <stdio.h>
@@ -67,7 +68,7 @@ bool storage_retry_pause(struct storage_retry *r)
         r->warned_us = now_us;
         fprintf(stderr,
                 "%sclockwise: warning: %s: the store fails, and the tool keeps trying: %s\n",
-                isatty(STDERR_FILENO) ? "\r\033[K" : "", r->storage->path, r->why);
+                isatty(STDERR_FILENO) ? "\r\033[K" : "", secret_hide(r->storage->path), r->why);
     }
     poll(NULL, 0, (int)(pause_ms - rand_id() % (pause_ms / 2)));
     return true;

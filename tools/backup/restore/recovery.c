@@ -5,6 +5,7 @@
 #include "base/number.h"
 #include "tools/backup/format/point_gaps.h"
 #include "tools/backup/format/point_time.h"
+#include "tools/lib_secret.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -32,7 +33,7 @@ bool recovery_open(struct recovery *r)
            job_fail(r->job,
                     "%s: there is no recovery point: this is not an archive, or " TIMELINE_FOLDER
                     "/0000000001.manifest is missing because the first copy is incomplete",
-                    r->path);
+                    secret_hide(r->path));
 }
 
 void recovery_close(struct recovery *r)
@@ -48,7 +49,7 @@ void recovery_warn_unfinished(struct recovery *r)
                  "%s/" TIMELINE_FOLDER "/%010" PRIu64
                  ".manifest is missing: that recovery point is being written, was interrupted, or "
                  "is lost",
-                 r->path, r->timeline.newest + 1);
+                 secret_hide(r->path), r->timeline.newest + 1);
 }
 
 static bool parse_time(struct recovery *r, const char *at, struct range range, uint64_t *time_ms)
@@ -68,7 +69,7 @@ static bool parse_time(struct recovery *r, const char *at, struct range range, u
                      : "after the newest recovery point. Omit --at to restore that one");
     else
         return true;
-    return job_fail(r->job, "%s has recovery points from %s to %s", r->path,
+    return job_fail(r->job, "%s has recovery points from %s to %s", secret_hide(r->path),
                     point_time_format(range.oldest_ms, oldest),
                     point_time_format(range.newest_ms, newest));
 }

@@ -5,6 +5,7 @@
 #include "tools/backup/format/point_gaps.h"
 #include "tools/backup/format/point_time.h"
 #include "tools/backup/restore/recovery.h"
+#include "tools/lib_secret.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -211,7 +212,7 @@ bool recovery_list(struct recovery *r, const char *since, const char *until, boo
 
     if (ok && l.rows == 0) {
         print_heading(&l);
-        job_warn(r->job, "%s has no recovery point in that range", r->path);
+        job_warn(r->job, "%s has no recovery point in that range", secret_hide(r->path));
     }
     if (json && (ok || l.rows > 0))
         printf("\n]}\n");

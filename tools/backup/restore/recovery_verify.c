@@ -2,6 +2,7 @@
 #include "base/table.h"
 #include "tools/backup/format/point_time.h"
 #include "tools/backup/restore/recovery.h"
+#include "tools/lib_secret.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -98,7 +99,7 @@ static bool conclude(struct verifier *v, bool newest_is_intact)
     if (!r->job->quiet)
         printf("verified %" PRIu64 " recovery point%s (%s) in %.1f s: %s, cluster %s%.*s\n", count,
                count == 1 ? "" : "s", number_bytes(bytes, r->job->progress.bytes),
-               progress_seconds(&r->job->progress), r->path, r->job->archive.cluster,
+               progress_seconds(&r->job->progress), secret_hide(r->path), r->job->archive.cluster,
                (int)buf_len(&v->runs), runs);
     return true;
 }

@@ -493,6 +493,9 @@ static bool restore_all(const struct subcommand_call *call)
         job_warn(&job, "the data is restored, and need not be loaded again");
     if (ok && into != NO_DATABASE && !job.quiet)
         printf("the keys are in database %u\n", into);
+    if (ok && users.skip == RESTORE_USERS_DENIED)
+        return job_fail(&job, "the data is restored, but the users are not. A restore with "
+                              "--skip-users succeeds without them");
     return ok;
 }
 
@@ -608,7 +611,7 @@ const struct subcommand subcommand_restore = {
         "has\n"
         "in the cluster, which clockwise database shard can raise before or afterwards.\n"
         "\n"
-        "The users come last, if you may run ACL SETUSER and the cluster had no keys. Your own\n"
+        "The users come last, if the cluster had no keys. That needs +acl|setuser. Your own\n"
         "login keeps working. The restore says what it leaves out, and how to finish.\n"
         "\n"
         "  --at TIME            take the last recovery point not after TIME (default: the "

@@ -2,6 +2,7 @@
 #include "base/shell.h"
 #include "tools/backup/format/point_time.h"
 #include "tools/backup/restore/restore_users.h"
+#include "tools/lib_secret.h"
 
 #include <stdio.h>
 
@@ -61,7 +62,7 @@ static void print_command(const struct restore_users *r, const char *user, bool 
     if (r->job->archive.packs != NULL)
         add_option(&command, "--at",
                    point_time_format(r->job->archive.started_ms, (char[POINT_TIME_TEXT]){0}));
-    add_word(&command, r->job->archive.path);
+    add_word(&command, secret_is_in(r->job->archive.path) ? "ARCHIVE" : r->job->archive.path);
     fprintf(stderr, "  %sclockwise%s\n",
             user != NULL || conf->password != NULL ? "CLOCKWISE_PASSWORD=... " : "",
             text_of(&command));
@@ -129,7 +130,7 @@ static void warn_of_own_user(const struct restore_users *r, const struct user *o
         job_warn(r->job,
                  "user %s %s. No user of the backup can log in and change users. Their rules are "
                  "in %s/" ARCHIVE_USERS_FILE ": apply what you need with ACL SETUSER",
-                 r->own_name, what, r->job->archive.path);
+                 r->own_name, what, secret_hide(r->job->archive.path));
         return;
     }
     snprintf(name, sizeof name, "%.*s", (int)administrator->name.len,

@@ -48,9 +48,6 @@ static int select_database(struct server *s, struct pipeline *p, int rc)
     const struct reply *reply;
     char text[RESP_WHY];
 
-    /* A server without AUTH repeats the arguments, and so the password, in its error. */
-    if (rc == -ERR_DENIED && strstr(p->client.why, "unknown command") != NULL)
-        return pipeline_abort(p, rc, "the server has no AUTH command");
     if (rc != 0 || s->database == 0)
         return rc != 0 ? rc : enter_gate(s, p);
     snprintf(text, sizeof text, "%u", s->database);
