@@ -46,7 +46,8 @@ enum put_result_flags {
     PUT_APPLIED = 2, /* something was written (conditions held) */
     PUT_UNHEARD =
         4, /* what others know of the key had to be heard first, and was not: nothing was written */
-    PUT_UNCOVERED = 8 /* a batch of deletes may have missed a version */
+    PUT_UNCOVERED = 8, /* a batch of deletes may have missed a version */
+    PUT_UNSYNCED = 16  /* a replica has acknowledged it before its sync; older nodes never say so */
 };
 
 enum get_flags {

@@ -88,6 +88,35 @@ static void set_durability(bool is_everysec)
         world_run(20 * (uint64_t)SLOW_DISK_MS);
 }
 
+/* What WAITAOF does. Each copy that the leader counts must survive a power cut. */
+static void await_synced_copies(void)
+{
+    uint64_t deadline_ms = world.now_ms + OUTAGE_MS;
+    int64_t index = 0, copies = 0;
+
+    while (copies < wishes[CACHE].count) {
+        struct slice reply = coordination_request(0, "CW.COPIES %ld", index)->reply;
+        struct memory_disk_facts facts;
+        int64_t synced = 0;
+
+        reply_number(&reply);
+        index = reply_number(&reply);
+        copies = reply_number(&reply);
+        FOR_NODES (n) {
+            if (n->replicas[CACHE].disk == NULL)
+                continue;
+            memory_disk_inspect(n->replicas[CACHE].disk, true, &facts);
+            synced += facts.last_index >= (uint64_t)index;
+        }
+        if (copies > synced)
+            world_fail("synced copies: the leader counts %ld of entry %ld, but %ld disks have it",
+                       copies, index, synced);
+        if (world.now_ms > deadline_ms)
+            world_fail("progress: the leader counts only %ld synced copies", copies);
+        world_run(below(SLOW_DISK_MS));
+    }
+}
+
 static void endure_outage(void)
 {
     world.clients_run = false;
@@ -151,6 +180,9 @@ void everysec_play_power_cuts(void)
         FOR_NODES (n)
             n->slow_disk_ms = below(SLOW_DISK_MS);
         set_durability(round == 0 || chance(70));
+        await_synced_copies();
+        if (now.is_everysec)
+            progress_await(all_skip_syncs, "a voter goes on waiting for its syncs after a count");
         strike(chance(40) ? wishes[CACHE].count : below(wishes[CACHE].count));
     }
     check_histories();

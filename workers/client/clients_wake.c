@@ -40,9 +40,11 @@ void clients_answer(struct clients *c, struct pending *p, uint32_t part,
         return;
     }
     conn_answered(conn, p);
-    if (p->write && answer->status == 0 && answer->got != 0 &&
-        (conn->written.copies == 0 || answer->got < conn->written.copies))
-        conn->written.copies = answer->got;
+    if (p->write && answer->status == 0 && answer->got != 0) {
+        if (conn->written.copies == 0 || answer->got < conn->written.copies)
+            conn->written.copies = answer->got;
+        conn->written.unsynced |= (answer->flags & PUT_UNSYNCED) != 0;
+    }
     if (conn->stall == CONN_PIPELINE || conn->stall == CONN_ORDER || conn->stall == CONN_OUTPUT ||
         conn->waits.first != NULL)
         clients_dirty(c, conn);

@@ -58,10 +58,13 @@ enum conn_path {
 
 /* What WAIT needs to know of the connection's writes. */
 struct conn_written {
-    uint32_t databases;                  /* bit d: it has written in the linearizable database d */
-    struct shard_bitmap shards;          /* that it may have written in any sharded one */
-    uint8_t shard_bits[LIMIT_DATABASES]; /* of each database's map at its first write there */
+    uint32_t databases;                   /* bit d: it has written in the linearizable database d */
+    struct shard_bitmap shards;           /* that it may have written in any sharded one */
+    uint8_t shard_bits[LIMIT_DATABASES];  /* of each database's map at its first write there */
+    uint16_t acknowledged;                /* bit d: a write in database d has had its reply */
+    uint16_t ended_eras[LIMIT_DATABASES]; /* group_set_ended_eras() at the first such reply */
     uint8_t copies; /* the fewest acknowledgements of a write in the available one; 0: no write */
+    bool unsynced;  /* a replica has acknowledged one of those before its sync */
 };
 
 /* What the connection has seen of the linearizable databases (workers/linearizable/database/database_session.c). */

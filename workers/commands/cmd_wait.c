@@ -65,6 +65,8 @@ static uint8_t copies_in_available(const struct call *call, const struct wanted 
 
     if (copies == 0 && e->view != NULL)
         copies = e->view->member_count > 1 ? e->conf.write_quorum : 1;
+    if (w->synced && call->conn->written.unsynced)
+        return 0;
     return w->synced && copies > e->conf.synced_copies ? e->conf.synced_copies : copies;
 }
 
@@ -187,6 +189,34 @@ static bool is_satisfied(const struct call *call, const struct wanted *w)
            call->engine->now_us >= wait->deadline_us || call->conn->ended || call->engine->leaving;
 }
 
+/* A new era may lack acknowledged writes, so its copies prove nothing about them. Redis would have closed the connection. Like
+ * that, the error comes once. */
+static bool report_ended_era(struct call *call)
+{
+    struct conn_written *written = &call->conn->written;
+    uint32_t ended = 0;
+
+    for (uint32_t rest = written->acknowledged; rest != 0; rest &= rest - 1) {
+        uint32_t database = (uint32_t)__builtin_ctz(rest);
+
+        if (written->ended_eras[database] !=
+            group_set_ended_eras(call->engine->group_set, database))
+            ended |= 1u << database;
+    }
+    if (ended == 0)
+        return false;
+    char text[CALL_ERROR_SIZE];
+
+    snprintf(
+        text, sizeof text,
+        "UNKNOWN database %d has started a new era, and may have lost writes of this connection",
+        __builtin_ctz(ended));
+    call_error(call, text);
+    written->acknowledged &= (uint16_t)~ended;
+    call->conn->wait = (struct conn_wait){0};
+    return true;
+}
+
 static enum call_result wait_for_replicas(struct call *call, bool synced)
 {
     struct conn *conn = call->conn;
@@ -202,6 +232,8 @@ static enum call_result wait_for_replicas(struct call *call, bool synced)
         conn_stall(conn, CONN_ORDER);
         return CALL_AGAIN;
     }
+    if (report_ended_era(call))
+        return CALL_DONE;
     if (wait->phase == WAIT_NONE)
         begin(call, &w);
     if (wait->phase == WAIT_ASKED) {

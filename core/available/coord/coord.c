@@ -472,6 +472,7 @@ void coord_take_merged(struct coord *c, const struct asker *from, const struct m
             put_await_ring(&r->u.put);
         if (r->is_batch && m->repair != 0)
             r->flags |= PUT_UNCOVERED;
+        r->flags |= m->unsynced ? PUT_UNSYNCED : 0;
         if (m->status == -LARGE_LACKS_PAGES)
             coord_large_offer_patch(c, r, target);
         else

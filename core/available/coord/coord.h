@@ -50,6 +50,7 @@ struct coord_conf {
     uint32_t sibling_limit;
     uint32_t leaf_bytes;    /* for tests: in place of PAGE_LEAF_BYTES, unless it is 0 */
     bool shares_lone_reads; /* for tests: also a single read of an iteration goes in a COMPARE */
+    bool acks_early;        /* a write counts as durable before it is synced */
     uint64_t late_after_ms; /* horizon_late_after(); 0: nothing is late */
     uint16_t rule_count;    /* at least 1 */
     const struct quorum_rule *rules; /* borrowed */

@@ -18,8 +18,9 @@ void ack_push(struct coord *c, struct acks *a, struct ack *ack)
         ack_run(c, a, a->done);
 }
 
-static void serve(struct coord *c, struct ack *ack)
+static void serve(struct coord *c, struct ack *ack, bool unsynced)
 {
+    uint32_t flag = unsynced ? PUT_UNSYNCED : 0;
     struct request *r;
 
     c->object_of = 0;
@@ -27,7 +28,7 @@ static void serve(struct coord *c, struct ack *ack)
     case ACK_DONE:
         break;
     case ACK_WRITE: {
-        struct coord_reply reply = {.need = 1, .got = 1, .flags = ack->flags};
+        struct coord_reply reply = {.need = 1, .got = 1, .flags = ack->flags | flag};
 
         coord_answer_held(c, &ack->asker, &reply, &ack->context, &ack->old);
         break;
@@ -36,15 +37,19 @@ static void serve(struct coord *c, struct ack *ack)
         r = table_find(&c->table, ack->request);
         if (r == NULL)
             break;
-        if (r->kind == REQUEST_PUT)
+        if (r->kind == REQUEST_PUT) {
+            r->flags |= flag;
             coord_put_event(c, r, (struct put_event){.kind = PUT_ON_DURABLE});
-        else if (r->kind == REQUEST_GET && r->local_lsn <= c->acks.done)
+        } else if (r->kind == REQUEST_GET && r->local_lsn <= c->acks.done) {
             coord_get_event(c, r, (struct get_event){.kind = GET_ON_DURABLE});
+        }
         break;
     case ACK_MERGE:
         coord_tell(c, &ack->asker,
                    &(struct msg){.kind = MSG_MERGED,
-                                 .u.MERGED = {.request = ack->asker.id, .repair = ack->repair}});
+                                 .u.MERGED = {.request = ack->asker.id,
+                                              .repair = ack->repair,
+                                              .unsynced = unsynced}});
         break;
     case ACK_READ: {
         struct msg m = {.kind = MSG_READ_DONE,
@@ -69,7 +74,7 @@ void ack_run(struct coord *c, struct acks *a, uint64_t lsn)
         struct ack ack = a->ring[a->head & a->mask];
 
         a->head++;
-        serve(c, &ack);
+        serve(c, &ack, c->conf.acks_early && a == &c->acks);
     }
 }
 

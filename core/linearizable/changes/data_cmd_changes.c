@@ -87,6 +87,8 @@ void data_cmd_copies(struct data_call *call)
     uint32_t copies =
         leader != NULL && leader->copies != NULL ? leader->copies(leader->replica, &index) : 0;
 
+    /* The reply must not wait for the sync that the count has started, or a client could not time out. */
+    call->txn->declares_dependencies = true;
     resp_array(call->reply, 2);
     resp_integer(call->reply, (int64_t)index);
     resp_integer(call->reply, copies);

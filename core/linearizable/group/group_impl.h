@@ -188,6 +188,8 @@ struct group_set {
     bool ordered[LIMIT_DATABASES];      /* and what came with them */
     uint8_t failover[LIMIT_DATABASES];  /* the IDs in the view */
 
+    uint16_t ended_eras[LIMIT_DATABASES]; /* see group_set_ended_eras() */
+
     /* The state of the upper folders. */
     struct shard_router *shards; /* NULL until a sharded database is used */
     struct group_followers *followers;

@@ -292,6 +292,10 @@ void group_set_throttle(struct group_set *s, struct group_id id);
 /* The leader that this worker last heard of, or RING_NO_OWNER. If it knows none, it asks. */
 uint16_t group_set_leader(struct group_set *s, struct group_id id);
 
+/* Changes whenever this worker learns that an era of one of the database's groups has ended. Writes that were acknowledged
+ * before may be lost then. */
+uint16_t group_set_ended_eras(const struct group_set *s, uint32_t database);
+
 /* Would a request only time out, because its leader is beyond a known cut between data centres? The host should refuse
  * it then. This keeps the set looking for the leader, so the answer changes as soon as one is in reach. */
 bool group_set_is_cut_off(struct group_set *s, struct group_id id);

@@ -168,6 +168,26 @@ def only_the_chosen_databases_skip_syncs_and_a_kill_loses_nothing() -> None:
 
 
 @case
+def waitaof_counts_a_copy_only_after_its_sync() -> None:
+    for database in (CACHE, SHARDED):
+        with three.cluster.redis(1) as r:
+            r("SELECT", database)
+
+            def write_early() -> bool:
+                disks.delay(ALL_DISKS, HUNG_MS)
+                r.send("MSET", "a", 1, "b", 1, "c", 1)
+                is_early = bool(select.select([r.sock], [], [], 1)[0])
+                if not is_early:
+                    disks.heal(ALL_DISKS)
+                equal(r.read(), "OK")
+                return is_early
+            eventually("a write waits for no sync", write_early)
+            equal(r("WAITAOF", 1, 0, 100), [0, 0])
+            disks.heal(ALL_DISKS)
+            equal(r("WAITAOF", 1, 2, 0), [1, 2])
+
+
+@case
 def the_power_cut_of_one_node_loses_nothing() -> None:
     three.write(0, DURABLE, CACHE, SHARDED)
     write_without_syncs(three, CACHE, SHARDED)
@@ -183,9 +203,14 @@ def after_two_power_cuts_the_third_node_starts_an_era() -> None:
     for database in (CACHE, SHARDED):
         three.skip_syncs(database)
     three.write(0, DURABLE)
-    three.cut_power([1, 3])
-    three.start([1, 3])
-    three.expect({DURABLE: 1, CACHE: 2, SHARDED: 2}, 0, DURABLE, CACHE, SHARDED)
+    with three.cluster.redis(2) as r:
+        equal(r.pipeline([("SELECT", CACHE), ("SET", "unconfirmed", 1)]), ["OK", "OK"])
+        three.cut_power([1, 3])
+        three.start([1, 3])
+        three.expect({DURABLE: 1, CACHE: 2, SHARDED: 2}, 0, DURABLE, CACHE, SHARDED)
+        replies = r.pipeline([("WAITAOF", 1, 0, 0), ("SET", "confirmed", 1), ("WAITAOF", 1, 2, 0)])
+        assert str(replies[0]).startswith(f"UNKNOWN database {CACHE} has started a new era"), replies
+        equal(replies[1:], ["OK", [1, 2]])
 
 
 def lose_only_unsynced_writes(m: Machines, era: int) -> None:

@@ -5,6 +5,7 @@
 
 #include <cmocka.h>
 
+#include "core/available/coord/coord_impl.h"
 #include "tests/unit/kit/coord_kit.h"
 
 #define REPLIES 16
@@ -161,12 +162,36 @@ static void test_deadline(void **state)
     finish(k);
 }
 
+/* The nodes may differ in their durability, so each says for itself whether it has synced. */
+static void test_a_reply_reports_an_early_acknowledgement_of_any_replica(void **)
+{
+    for (uint16_t early = 0; early <= 3; early++) {
+        struct kit *k = kit_new(3, 1, three, views, REPLIES);
+        struct kit_node *first = kit_owner(k, kit_walk(k, 0, 0), 0);
+        struct msg_PUT put = set(k, 0);
+
+        if (early < 3)
+            kit_owner(k, kit_walk(k, 0, early), 0)->coord->conf.acks_early = true;
+        put.w = 3;
+        assert_int_equal(kit_put(k, first, 0, put), 0);
+        assert_int_equal(kit_put(k, first, 1, set(k, 3)), 0);
+        kit_settle(k);
+        assert_true(answered(k, 0) && answered(k, 1));
+        assert_int_equal(k->replies[0].flags & PUT_UNSYNCED, early < 3 ? PUT_UNSYNCED : 0);
+        assert_int_equal(k->replies[1].flags & PUT_UNSYNCED, 0);
+        finish(k);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_waits_for_syncs), cmocka_unit_test(test_retry),
-        cmocka_unit_test(test_fallback),        cmocka_unit_test(test_configured),
+        cmocka_unit_test(test_waits_for_syncs),
+        cmocka_unit_test(test_retry),
+        cmocka_unit_test(test_fallback),
+        cmocka_unit_test(test_configured),
         cmocka_unit_test(test_deadline),
+        cmocka_unit_test(test_a_reply_reports_an_early_acknowledgement_of_any_replica),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

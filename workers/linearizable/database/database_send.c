@@ -440,12 +440,18 @@ enum call_result database_after(struct call *call, const struct group_token *see
 static void note_leader_reply(const struct pending *p, uint32_t database)
 {
     struct conn_session *session = &p->conn->session;
+    struct conn_written *written = &p->conn->written;
     bool has_split = p->shard_bits != engine_shard_bits(p->conn->clients->engine, database);
 
     if (session->reader != NULL)
         group_reader_observe(session->reader, p->group, p->several || has_split);
     else
         session->databases |= (uint16_t)(1u << database);
+    if (p->write && !(written->acknowledged & 1u << database)) {
+        written->acknowledged |= (uint16_t)(1u << database);
+        written->ended_eras[database] =
+            group_set_ended_eras(p->conn->clients->engine->group_set, database);
+    }
 }
 
 void clients_group_reply(struct clients *c, uint64_t token, int status, struct slice reply)

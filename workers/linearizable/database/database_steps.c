@@ -65,7 +65,7 @@ static uint32_t ping_step(const struct call *call, const void *arg, struct group
 
     (void)call;
     argv[0] = slice_str("cw.copies");
-    argv[1] = slice_str("0");
+    argv[1] = slice_str("1"); /* the first entry, which needs no further sync */
     return group_database(group) == *database && group_shard(group) == 0 ? 2 : 0;
 }
 

@@ -126,6 +126,7 @@ void group_forwarder_refound(struct group_set *s, struct group_forwarder *f)
 {
     ASSERT(f->floor <= f->fresh && f->fresh <= f->end);
     group_forwarder_lose_leader(s, f);
+    s->ended_eras[group_database(f->group)] += f->era != 0;
     f->era = f->term = 0;
     f->seen = (struct group_position){0};
     f->attempt++;
@@ -307,6 +308,12 @@ uint16_t group_set_leader(struct group_set *s, struct group_id id)
     return f->peer.member;
 }
 
+uint16_t group_set_ended_eras(const struct group_set *s, uint32_t database)
+{
+    ASSERT(database < LIMIT_DATABASES);
+    return s->ended_eras[database];
+}
+
 struct group_leader group_set_probe_leader(struct group_set *s, struct group_id id)
 {
     ASSERT(group_is_known(s, id));
@@ -439,6 +446,10 @@ void group_forwarder_on_leader(struct group_set *s, struct group_forwarder *f,
     /* A new era may have lower terms. With the old term, the leader would rule out that it has evicted the request's outcome. */
     for (uint64_t number = f->floor; m->term < f->term && number < f->fresh; number++)
         pending_at(f, number)->first_term = group_min(pending_at(f, number)->first_term, m->term);
+    uint64_t known_era =
+        group_max(s->forwarders[f->group.number].era, s->controls[f->group.number].era);
+
+    s->ended_eras[group_database(f->group)] += known_era != 0 && m->era > known_era;
     f->era = m->era;
     f->term = m->term;
     f->peer = from;

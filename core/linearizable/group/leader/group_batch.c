@@ -414,20 +414,6 @@ static bool sweep_ready(const struct group_replica *r)
     return r->applied >= r->lead->sweep_index;
 }
 
-static uint32_t count_copies(void *replica, uint64_t *index)
-{
-    const struct group_replica *r = replica;
-    const struct raft_config *config = raft_members(r->raft);
-    struct raft_status status;
-    uint32_t copies = 0;
-
-    raft_status(r->raft, &status);
-    *index = *index != 0 ? *index : status.commit;
-    for (uint32_t i = 0; i < config->count; i++)
-        copies += raft_member_synced(r->raft, &config->members[i].node) >= *index;
-    return copies;
-}
-
 /* The set's time was read before this turn's requests, so a lease that counted from it could end early. */
 static void prepare_coordination(struct group_batch *b)
 {
@@ -449,7 +435,8 @@ static void prepare_coordination(struct group_batch *b)
         l->data.clock = (uint64_t)raft_era_number(l->era) << 48 | l->term;
         l->data.since_ms = l->data.now_ms - l->data.paused_ms;
         l->data.changes = &l->changes;
-        l->data.copies = count_copies;
+        group_copies_open(&l->copies, b->first_index - 1);
+        l->data.copies = group_copies_count;
         l->data.replica = b->replica;
     }
     /* Watchers must get their error, because they would miss the changes from now on. */

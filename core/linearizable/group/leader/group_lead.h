@@ -5,6 +5,7 @@
 #include "base/hashmap.h"
 #include "core/linearizable/group/leader/group_await.h"
 #include "core/linearizable/group/leader/group_cold.h"
+#include "core/linearizable/group/leader/group_copies.h"
 #include "core/linearizable/group/leader/group_dedup.h"
 #include "core/linearizable/group/leader/group_depend.h"
 #include "core/linearizable/group/leader/group_early.h"
@@ -186,6 +187,7 @@ struct group_lead {
     struct buf effects, run, messages, script; /* the batch's scratch, as is the next */
     struct resp_out reply;
     struct group_dependencies dependencies;
+    struct group_copies copies;
 };
 
 #define GROUP_FOR_SESSIONS(l, session)                                                             \

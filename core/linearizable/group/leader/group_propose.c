@@ -96,9 +96,26 @@ static int propose_changes(struct group_batch *b, struct group_proposal *p)
     else
         buf_consume(data, 1);
     /* The commit of the last entry also confirms the term for the reads of the batch. */
-    if ((rc = raft_propose(raft, group_bytes(data), &p->ticket)) == 0)
-        p->has_fragments = b->lead->open_fragments = !last;
-    return rc;
+    if ((rc = raft_propose(raft, group_bytes(data), &p->ticket)) != 0)
+        return rc;
+    p->has_fragments = b->lead->open_fragments = !last;
+    group_copies_note_entry(&b->lead->copies, p->ticket.index, flag != 0);
+    return 0;
+}
+
+/* An empty entry makes the replicas sync the earlier ones (group_copies.h). No reply waits for it. If Raft refuses it, the
+ * next count asks again. */
+static void propose_sync(struct group_batch *b)
+{
+    struct group_lead *l = b->lead;
+    struct raft_ticket ticket;
+
+    if (l->copies.early_index < l->copies.strict_index ||
+        raft_propose(b->replica->raft, slice_of(NULL, 0), &ticket) != 0)
+        return;
+    group_copies_note_entry(&l->copies, ticket.index, false);
+    l->open_fragments = false;
+    l->must_sync = true;
 }
 
 /* A batch without changes needs no entry. A majority only confirms the term for its reads. */
@@ -123,6 +140,8 @@ bool group_propose_next(struct group_batch *b, struct group_proposal *p)
     if (is_logged(b, p)) {
         ASSERT(p->logged_to == b->start);
         b->error = confirm_reads(b, &p->ticket);
+        if (b->needs_sync)
+            propose_sync(b);
         return false;
     }
     b->error = propose_changes(b, p);
