@@ -308,12 +308,6 @@ uint16_t group_set_leader(struct group_set *s, struct group_id id)
     return f->peer.member;
 }
 
-uint16_t group_set_ended_eras(const struct group_set *s, uint32_t database)
-{
-    ASSERT(database < LIMIT_DATABASES);
-    return s->ended_eras[database];
-}
-
 struct group_leader group_set_probe_leader(struct group_set *s, struct group_id id)
 {
     ASSERT(group_is_known(s, id));

@@ -198,6 +198,12 @@ static void follow_cuts(struct group_set *s, const struct ring_index *index)
     }
 }
 
+uint16_t group_set_ended_eras(const struct group_set *s, uint32_t database)
+{
+    ASSERT(database < LIMIT_DATABASES);
+    return s->ended_eras[database];
+}
+
 bool group_set_is_cut_off(struct group_set *s, struct group_id id)
 {
     return (s->cut_off >> group_database(id) & 1) && group_set_leader(s, id) == RING_NO_OWNER;
