@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """clockwise import, export and --verify with large collections of the available database 0."""
 import os
+import threading
 
 from lib import Cluster, Redis, case, equal, finish
 from lib_move import FAR, FILES, MIB, Proxy, contents, fill, launch, loaded, once_each, outcome, same, server, url
@@ -38,6 +39,35 @@ with server("--dir", FILES.name) as PORT, Redis(PORT) as source, cluster.redis(1
             same(contents(r), want)
         target("SREM", "many", 69999)
         tool(1, ["import", PATH, "--verify", "--match", "many"], '"many": the values differ')
+
+    def at_first(marker, action):
+        """A proxy that runs the action before it passes on the first request with the marker."""
+        actions = [action]
+        return Proxy(cluster.port(1), lambda data: actions.pop()() if marker in data and actions else None)
+
+    @case
+    def the_part_that_a_killed_import_leaves_expires():
+        for origin in (url(PORT), PATH):
+            target("DEL", "wider")
+            reached = threading.Event()
+            with at_first(b"PERSIST", lambda: reached.set() or threading.Event().wait()) as proxy:
+                process = launch(proxy.port, "import", origin, "--match", "wider", "--allow-writes")
+                assert reached.wait(240)
+                process.kill()
+                process.communicate()
+            assert 0 < (ttl := target("PTTL", "wider")) <= 3600000, ttl
+            tool(1, ["import", origin, "--match", "wider"], "--replace overwrites it")
+            tool(0, ["import", origin, "--match", "wider", "--replace"], "imported 1 key ")
+            equal([target("ZCARD", "wider"), target("PTTL", "wider")], [2500, -1])
+
+    @case
+    def a_partial_key_that_has_expired_is_started_again():
+        def expire():
+            equal(target("PEXPIREAT", "wider", 1), 1)
+        for marker in b"\r\nXX\r\n", b"PERSIST":
+            with at_first(marker, expire) as proxy:
+                tool(0, ["import", url(PORT), "--match", "wider", "--replace", "--allow-writes"], port=proxy.port)
+            equal([target("ZCARD", "wider"), target("PTTL", "wider")], [2500, -1])
 
     @case
     def a_partial_key_is_started_again_or_deleted():

@@ -11,6 +11,7 @@
 
 #define PROBE_TTL_MS INT64_C(86400000)
 #define WORD_FRAMING 16
+#define DROPPED      "the target dropped the partial copy"
 #define MAX_REQUEST  (LIMIT_CLIENT_INPUT - 4096)
 
 enum copy_result write_check_size(struct copy *c, const struct reply *words, size_t count)
@@ -130,7 +131,7 @@ static void begin_transaction(struct copy *c)
 }
 
 /* The transaction ends only once it is surely beyond the limits of a cluster without large collections. Such a cluster then
- * refuses all of it, and keeps the old value. */
+ * refuses all of it, and keeps the old value. The key has a TTL until it is complete, in case the tool is killed. */
 static void end_transaction_if_outgrown(struct copy *c)
 {
     struct pipeline *p = &c->target.pipe;
@@ -138,6 +139,7 @@ static void end_transaction_if_outgrown(struct copy *c)
     if (c->outgrown ||
         (c->staged_members <= LIMIT_MERGEABLE_CELLS && c->staged_bytes <= 2 * LIMIT_MERGEABLE))
         return;
+    pipeline_command(p, WORDS("PEXPIRE", c->stage, slice_str(COPY_STAGE_TTL_MS)));
     pipeline_command(p, 1, (const struct slice[]){slice_str("EXEC")});
     c->stage_result = write_read_result(c, &(struct key){0}, p->pending);
     c->partial |= c->stage_result == COPY_OK || c->stage_result == COPY_RETRY;
@@ -239,6 +241,10 @@ enum copy_result write_read_result(struct copy *c, const struct key *key, size_t
         return copy_fail(c, COPY_REJECTED, "the target did not run the transaction");
     for (uint32_t i = 1; result == COPY_OK && i < reply->span; i++)
         result = copy_classify(c, &c->target.pipe, &reply[i]);
+    /* The last command has removed or replaced the TTL of a partial key, unless that key has expired. */
+    if (result == COPY_OK && c->partial && c->outgrown &&
+        reply_at(reply, (size_t)reply->number - 1)->number == 0)
+        return copy_fail(c, COPY_CHANGED, DROPPED);
     if (c->target.available)
         return result;
     /* An expiry in the past deletes the staging key, so the rename fails. */
@@ -250,14 +256,28 @@ enum copy_result write_read_result(struct copy *c, const struct key *key, size_t
                                                                                        : result;
 }
 
+/* A key that has expired and was created again by a later piece has no TTL, so XX fails. */
+static enum copy_result renew_partial(struct copy *c)
+{
+    struct pipeline *p = &c->target.pipe;
+    const struct reply *reply = nullptr;
+
+    pipeline_command(p, WORDS("PEXPIRE", c->stage, slice_str(COPY_STAGE_TTL_MS), slice_str("XX")));
+    enum copy_result result = write_read_replies(c, p->pending, &reply);
+
+    return result == COPY_OK && reply != nullptr && reply->number == 0
+               ? copy_fail(c, COPY_CHANGED, DROPPED)
+               : result;
+}
+
 enum copy_result write_stage_sync(struct copy *c)
 {
     struct pipeline *p = &c->target.pipe;
     const struct reply *reply = NULL;
     bool had_ttl = c->staged;
 
-    if (c->outgrown && c->stage_result == COPY_OK)
-        c->stage_result = write_read_replies(c, p->pending, &reply);
+    if (c->outgrown && c->stage_result == COPY_OK && p->pending > 0)
+        c->stage_result = renew_partial(c);
     /* A transaction would not survive an idle timeout, so it stays in the queue until EXEC. */
     if (p->pending == 0 || c->target.available)
         return copy_stopped(c) ? COPY_STOP : c->stage_result;
@@ -267,7 +287,7 @@ enum copy_result write_stage_sync(struct copy *c)
     enum copy_result result = write_read_replies(c, p->pending - 1, &reply);
     /* If the staging key expired or was evicted, this piece has created it again, without a TTL. */
     if (result == COPY_OK && had_ttl && reply != NULL && reply->number < 0)
-        result = copy_fail(c, COPY_CHANGED, "the target dropped the partial copy");
+        result = copy_fail(c, COPY_CHANGED, DROPPED);
     if (result == COPY_OK)
         result = copy_read(c, p, &reply);
     else
