@@ -183,6 +183,11 @@ void standing_note(struct antientropyd *a, uint32_t partition, uint64_t vnode, u
 /* A surplus vnode has nothing that the peer asked last lacks. */
 void standing_given(struct antientropyd *a, uint32_t partition,
                     const struct repair_STATE_DONE *vnode);
+/* Tells the worker if a surplus vnode's handover has covered its note. */
+void standing_report_handover(struct antientropyd *a, uint32_t partition,
+                              const struct repair_STATE_DONE *vnode);
+/* Have clients stopped writing to a surplus vnode? */
+bool standing_is_quiet(const struct antientropyd *a, const struct repair_STATE_DONE *vnode);
 /* This node is no member of the ring any more: all that it has is to be given away. */
 bool standing_has_left(const struct antientropyd *a);
 /* Has any clock been wrong lately? */

@@ -92,6 +92,7 @@ static void find_peers(struct antientropyd *a, uint32_t p)
     struct vnode_info *v = &a->vnodes.info[p], old = *v;
     bool keeps = a->view.self != RING_NO_OWNER && ring_keeps(&a->index, p, a->view.self);
 
+    handover_note_view(&v->handover, &a->view, &a->index.walk[p]);
     v->peer_count = 0;
     v->surplus = !keeps && a->view.self != RING_NO_OWNER && exists(a, p);
     if (!keeps && !v->surplus)

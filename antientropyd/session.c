@@ -269,12 +269,17 @@ static void settle(struct session *s)
     if (s->state != SESSION_RUNNING || exchange_outcome(s->exchange) == EXCHANGE_RUNNING)
         return;
     bool agreed = exchange_outcome(s->exchange) == EXCHANGE_AGREEMENT;
+    bool gave = (s->mine.flags & EXCHANGE_SURPLUS) != 0;
     int error = exchange_error(s->exchange);
 
     exchange_stats(s->exchange, &stats);
     count_keys(s, &stats);
     incoming_note_end(s, agreed);
     purge_guard_ended(&a->vnodes.info[s->partition].taken, &s->peer_id, s->exchange);
+    handover_note_exchange(&a->vnodes.info[s->partition].handover, &s->peer_id, s->exchange,
+                           s->began_us);
+    if (gave)
+        standing_report_handover(a, s->partition, &s->vnode);
     if (error != -ERR_BUSY && error != -ERR_NOTWHOLE) {
         counter_add(a->counters, CTR_repair_rounds, 1);
         counter_add(a->counters, agreed ? CTR_repair_agreements : CTR_repair_failures, 1);
@@ -301,7 +306,7 @@ static void settle(struct session *s)
         .remote = s->remote,
         .is_intact = exchange_peer_is_intact(s->exchange),
         .counts = remote_ended(&a->remote, &s->peer_id, s->exchange, datacenters_now())};
-    bool ours = s->ours, gave = (s->mine.flags & EXCHANGE_SURPLUS) != 0;
+    bool ours = s->ours;
 
     free_slot(s);
     /* To have given everything says nothing of a node that has become a replica meanwhile. */
@@ -371,17 +376,17 @@ static void fill_side(struct session *s)
                          &a->index.walk[s->partition], &s->peer_id, &s->mine);
 }
 
-/* What this node only keeps for others may still be written to, unless it has left the ring. A stale vnode
- * takes no writes, and its hints wait for the comparison. */
+static bool hands_over(const struct session *s)
+{
+    const struct vnode_info *v = &s->owner->vnodes.info[s->partition];
+
+    return s->ours && !s->remote && v->surplus && handover_is_due(&v->handover, &s->peer_id);
+}
+
 static bool is_worth_it(const struct session *s)
 {
-    const struct antientropyd *a = s->owner;
-    const struct vnode_info *v = &a->vnodes.info[s->partition];
-    bool closed = standing_has_left(a) || s->vnode.standing == STANDING_AWAY;
-    uint64_t quiet_ms = closed ? 0 : a->conf.limits.surplus_after_ms;
-
-    return !s->ours || !v->surplus || s->remote ||
-           (s->vnode.dirty_since == 0 && clock_wall_ms() >= s->vnode.last_write + quiet_ms);
+    return !s->ours || !s->owner->vnodes.info[s->partition].surplus || s->remote || hands_over(s) ||
+           standing_is_quiet(s->owner, &s->vnode);
 }
 
 static bool both_whole(const struct session *s)
@@ -409,6 +414,9 @@ static bool is_behind(const struct session *s)
 
     if (since == 0 || since == REPAIR_DIRTY_REPLAYED)
         return since != 0;
+    if (hands_over(s))
+        return handover_needs_flush(&s->owner->vnodes.info[s->partition].handover, s->began_us,
+                                    s->asked_ms >= since ? s->asked_ms - since + 1 : 0);
     if (!s->ours && s->open.since != 0 && since + s->open.since <= s->asked_ms)
         return true;
     if (s->remote && s->owner->view.datacenters[0].state != DATACENTER_JOINING &&
@@ -578,6 +586,11 @@ static void on_state(void *arg, const struct repair *answer)
         horizon_reset(&v->taken, s->vnode.vnode);
         v->generation = s->vnode.generation;
     }
+    if (v->surplus) {
+        handover_note_vnode(&v->handover, &a->view, &a->index.walk[s->partition], s->vnode.vnode,
+                            s->vnode.unhinted);
+        standing_report_handover(a, s->partition, &s->vnode);
+    }
     int rc = refusal(s);
 
     if (rc != 0) {
@@ -605,7 +618,7 @@ static void on_state(void *arg, const struct repair *answer)
         give_up(s, behind ? -ERR_BUSY : -ERR_AGAIN);
         return;
     }
-    if (s->ours && v->surplus && horizon_agreement(&v->agreed, &s->peer_id) > 0) {
+    if (s->ours && v->surplus && !hands_over(s) && horizon_agreement(&v->agreed, &s->peer_id) > 0) {
         standing_given(a, s->partition, &s->vnode); /* it has all that is here: once is enough */
         give_up(s, -ERR_AGAIN);
         return;

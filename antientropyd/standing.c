@@ -142,7 +142,7 @@ static void ask_drop(struct antientropyd *a, uint32_t p, const struct repair_STA
         .kind = REPAIR_DROP_VNODE,
         .u.DROP_VNODE = {.partition = p, .vnode = vnode->vnode, .generation = vnode->generation}};
 
-    if (vnode->hints != 0 || vnode->dirty_since != 0 || !remote_allows_drop(&a->remote, p))
+    if (vnode->hints != 0 || !standing_is_quiet(a, vnode) || !remote_allows_drop(&a->remote, p))
         return;
     vnodes_close(&a->vnodes, p);
     census_note_deletion(&a->census, p, clock_mono_us());
@@ -153,6 +153,28 @@ static void ask_drop(struct antientropyd *a, uint32_t p, const struct repair_STA
 bool standing_has_left(const struct antientropyd *a)
 {
     return a->view.self != RING_NO_OWNER && a->view.members[a->view.self].state == MEMBER_LEFT;
+}
+
+/* What this node only keeps for others may still be written to, unless it has left the ring. A stale vnode
+ * takes no writes, and its hints wait for the comparison. */
+bool standing_is_quiet(const struct antientropyd *a, const struct repair_STATE_DONE *vnode)
+{
+    bool closed = standing_has_left(a) || vnode->standing == STANDING_AWAY;
+    uint64_t quiet_ms = closed ? 0 : a->conf.limits.surplus_after_ms;
+
+    return vnode->dirty_since == 0 && clock_wall_ms() >= vnode->last_write + quiet_ms;
+}
+
+void standing_report_handover(struct antientropyd *a, uint32_t partition,
+                              const struct repair_STATE_DONE *vnode)
+{
+    uint64_t given_us =
+        handover_given_us(&a->vnodes.info[partition].handover, &a->view, &a->index.walk[partition]);
+    struct repair m = {.kind = REPAIR_HANDED_OVER,
+                       .u.HANDED_OVER = {.partition = partition, .given = given_us}};
+
+    if (vnode->unhinted != 0 && vnode->unhinted < given_us)
+        local_ask(a->local, partition, &m, on_done, NULL); /* the next STATE shows a failure */
 }
 
 uint64_t standing_needs_ms(const struct antientropyd *a, uint32_t partition)
@@ -210,7 +232,8 @@ void standing_agreed(struct antientropyd *a, uint32_t partition,
     if (v->agreed.vnode != vnode->vnode || with->as_of_ms > clock_wall_ms())
         return; /* of another vnode, or by a clock that has been set back meanwhile */
     v->has_intact_peer |= with->is_intact;
-    if (!with->remote && (with->counts || v->surplus))
+    /* The agreement of a surplus vnode stands for its whole generation, so it must not omit buffered writes. */
+    if (!with->remote && (v->surplus ? vnode->dirty_since == 0 : with->counts))
         horizon_agreed(&v->agreed, vnode->vnode, &with->peer, with->as_of_ms);
     if (!with->remote)
         horizon_agreed(&v->taken, vnode->vnode, &with->peer, with->taken_until_ms);

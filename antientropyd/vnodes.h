@@ -5,6 +5,7 @@
 #define CLOCKWISE_ANTIENTROPYD_VNODES_H
 
 #include "antientropyd/incoming.h"
+#include "core/available/antientropy/handover.h"
 #include "core/available/object/horizon.h"
 #include "core/proto/repair.h"
 #include "store/snapshot/snapshot.h"
@@ -42,6 +43,7 @@ struct vnode_info {
     uint32_t damaged_leaf;
     uint8_t verify_page[PAGE_KEY]; /* the next collection page to verify */
     struct incoming incoming;
+    struct handover handover;
     uint8_t peer_count;
     uint8_t next_peer; /* the first to be considered for the next exchange */
     struct vnode_peer peer[2 * LIMIT_REPLICAS];

@@ -380,6 +380,23 @@ static void check_repair(struct health *h)
             admin_finding_names(&unrepaired));
 }
 
+static void check_handovers(struct health *h)
+{
+    struct names holders = {};
+    unsigned long long vnodes = 0;
+
+    for (uint16_t i = 0; i < h->view.member_count; i++) {
+        if (h->report[i] == nullptr || h->report[i]->handovers == 0)
+            continue;
+        vnodes += h->report[i]->handovers;
+        admin_finding_name(&holders, h->view.members[i].name);
+    }
+    if (vnodes > 0)
+        admin_finding_add(h, HEALTH_DEGRADED, UNSAFE,
+                          "%llu fallback %s on %s may hold writes that the primaries lack", vnodes,
+                          vnodes == 1 ? "vnode" : "vnodes", admin_finding_names(&holders));
+}
+
 static void check_copies(const struct gossipd *g, struct health *h)
 {
     const struct conf *c = &g->conf;
@@ -459,6 +476,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     lost_pages_check(g, poll->names_keys, h);
     check_replicas(h);
     check_repair(h);
+    check_handovers(h);
     tombstone_health_check(g, h);
     check_copies(g, h);
     check_balance(h);

@@ -221,6 +221,7 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
     if (replicas > sums[CTR_store_whole])
         out->out_of_sync = (uint32_t)(replicas - sums[CTR_store_whole]);
     out->hints = sums[CTR_hints_pending];
+    out->handovers = (uint32_t)sums[CTR_handovers_pending];
     out->in_sync = (uint32_t)sums[CTR_store_whole];
     out->keys = sums[CTR_store_whole_keys];
     out->bytes = sums[CTR_store_whole_bytes];
@@ -348,6 +349,7 @@ static void send_report(struct gossipd *g, const struct member *to, uint64_t seq
                                      .problems = r.problems,
                                      .out_of_sync = r.out_of_sync,
                                      .hints = r.hints,
+                                     .handovers = r.handovers,
                                      .repair_age = r.repair_age_s,
                                      .dropped_age = r.dropped_age_s,
                                      .unreachable = slice_of(r.unreachable, sizeof r.unreachable),
@@ -402,6 +404,7 @@ static void store_report(struct gossipd *g, const struct node_id *sender,
                          .problems = m->problems,
                          .out_of_sync = m->out_of_sync,
                          .hints = m->hints,
+                         .handovers = m->handovers,
                          .in_sync = m->in_sync,
                          .spare_files = m->spare_files,
                          .disk = {m->disk_bytes, m->disk_free},

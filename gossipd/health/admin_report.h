@@ -46,6 +46,7 @@ struct report {
     uint32_t problems;    /* enum report_problem */
     uint32_t out_of_sync; /* replicas that are incomplete, stale or not open */
     uint64_t hints;       /* held by the member */
+    uint32_t handovers;   /* its vnodes that may hold writes without hints, as a fallback */
     uint32_t in_sync;     /* replicas */
     uint64_t keys, bytes; /* in those */
     uint64_t saved_bytes; /* the part of `bytes` that compression saves */

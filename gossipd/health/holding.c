@@ -153,6 +153,10 @@ static bool catch_up(struct holding *s, const struct health *h, const struct gap
     for (uint16_t i = 0; i < h->view.member_count; i++)
         if (h->report[i] != NULL && (h->report[i]->problems & REPORT_STARTING) != 0)
             return true; /* it is not ready either, and may not have counted its hints */
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        if (h->report[i] != NULL && h->report[i]->handovers > 0)
+            return lack(s, "%s has yet to hand over the writes that it holds as a fallback",
+                        h->view.members[i].name);
     s->is_repaired = s->is_repaired || is_repaired(h);
     if (!s->is_repaired)
         return lack(s, "hints were dropped, and anti-entropy has not repaired this node since");

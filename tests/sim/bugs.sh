@@ -61,6 +61,7 @@ NOTHING_COUNTS 6 --repair : answers a read without what others have
 AWAY_SERVES 6 --repair : answers a read without what others have
 AWAY_DELIVERS 6 --scene stale-hints : node .* delivers .* although its vnode is away
 SURPLUS_DROPPED_EARLY 40 --repair : node .* drops its surplus vnode, and node .* lacks what it has
+HANDED_OVER_TO_ONE 40 --repair : node .* has handed over its surplus vnode, and node .* lacks what it has
 SWITCH_BEFORE_WHOLE 150 --ring : node .* reads a list in which only .* of .* have write
 FILLED_BY_ONE rare --ring : reads a list in which only|a strict read does not see
 REPLACED_NOT_AWAITED 40 --ring : node .* reads a list in which only .* of .* have write
@@ -197,7 +198,7 @@ WATERMARK_ANY_VIEW 6 --scene removal : the watermark of node .* moves although n
 JOINED_EMPTY 6 --scene join : at node .* \(request .*\) misses write
 JOINED_FROM_ONE 6 --scene join : at node .* \(request .*\) misses write
 DRAINED_BEFORE 6 --scene drain : the data centre of node .* leaves with write
-DRAINED_WITHOUT_FALLBACKS 6@113 --scene fallback : the data centre of node .* leaves with write
+DRAINED_WITHOUT_FALLBACKS 6 --scene fallback : the data centre of node .* leaves with write
 REMOVED_RETURNS 6 --scene removal : node .* shows write .*, which was deleted and purged
 SHIP_HINT_FORGOTTEN 6 --scene fallback : node .* writes without a hint for data centre
 SHIP_HINT_BEFORE_ACK 6 --scene cut : node .* removes its hint, and data centre .* has .* copies of write

@@ -165,6 +165,8 @@ static void settle(struct run *run)
     if (remote_caught_up_ms(&r->remote, run->partition) != caught_up_ms)
         memset(r->next_us[run->partition], 0, sizeof r->next_us[0]);
     purge_guard_ended(&r->taken[run->partition], &s->node[run->peer].id, run->x);
+    handover_note_exchange(&r->handover[run->partition], &s->node[run->peer].id, run->x,
+                           run->began_us);
     if (run->leads && exchange_error(run->x) == -ERR_BUSY) /* as in round_ended() */
         r->next_us[run->partition][run->peer] = s->now + MS(400);
     if (outcome == EXCHANGE_AGREEMENT)
@@ -360,6 +362,9 @@ void repair_worker_gone(struct worker *w)
         free(h->asked);
         answer_later(r, h->serial, NULL);
     }
+    for (unsigned p = 0; r != NULL && p < 1u << w->sim->q_bits; p++)
+        if (ring_worker_of(p, (uint16_t)w->sim->workers) == w->index)
+            r->unhinted_us[p] = w->sim->now;
 }
 
 static struct run *take_run(struct repairer *r, unsigned peer, bool leads)
@@ -541,6 +546,7 @@ static bool has_nothing_to_give(struct repairer *r, unsigned partition, unsigned
         v->standing == STANDING_AWAY && !remote_allows_drop(&r->remote, partition);
 
     return !repair_is_primary(s, r->node, partition) &&
+           !handover_is_due(&r->handover[partition], &s->node[peer].id) &&
            (s->now < v->written_us + s->surplus_us ||
             (!awaits_local_repair && h->vnode == v->id &&
              horizon_agreement(h, &s->node[peer].id) > v->written_ms));
@@ -704,24 +710,6 @@ static void verify(struct repairer *r)
         disk_load(w, k, &object);
 }
 
-static void expire_hints(struct repairer *r)
-{
-    struct sim *s = r->sim;
-    const struct image *live = &s->node[r->node].disk.live;
-    uint64_t lsn;
-
-    for (unsigned k = 0; k < s->rows; k++)
-        for (unsigned n = 0; live->hints[k] >> n != 0; n++) {
-            struct worker *w = &s->node[r->node].worker[worker_of_key(s, r->node, k)];
-
-            if (!w->up || !image_has_hint(live, n, k) || !repair_hint_expired(s, r->node, n, k))
-                continue;
-            dc_gaps_expired(w, n, k);
-            disk_hint(w, OP_HINT_REMOVE, k, n, &lsn);
-            worker_turn(w);
-        }
-}
-
 static void give_up_stalled(struct repairer *r)
 {
     for (int i = 0; i < REPAIR_RUNS; i++) {
@@ -743,7 +731,7 @@ static void tick(struct sim *s, const struct event *e)
         return;
     give_up_stalled(r);
     verify(r);
-    expire_hints(r);
+    repair_hints_expire(r);
     note_backlogs(r);
     census_tick(&r->census, repair_now(r));
     first = (unsigned)rand_below(sim_rand(s), 1u << s->q_bits);
@@ -759,8 +747,11 @@ static void tick(struct sim *s, const struct event *e)
         if (v->id == 0 && primary)
             disk_vnode_create(s, r->node, p);
         report_vnode(r, p);
+        if (v->id == 0 || primary)
+            r->unhinted_us[p] = 0;
         if (v->id == 0)
             continue;
+        repair_hints_hand_over(r, p);
         compare_with_others(r, p);
         compare_remotely(r, p);
         if (primary)
@@ -797,6 +788,8 @@ static void set_view(struct repairer *r)
     }
     remote_set_view(&r->remote, &node->view, &node->index, repair_now(r));
     census_note_view(&r->census);
+    for (unsigned p = 0; p < 1u << r->sim->q_bits; p++)
+        handover_note_view(&r->handover[p], &node->view, &node->index.walk[p]);
     for (int i = REPAIR_POOL; i < REPAIR_RUNS; i++) {
         struct run *run = &r->run[i];
 
@@ -842,6 +835,7 @@ void repair_start(struct sim *s, unsigned node)
     memset(r->agreed, 0, sizeof r->agreed);
     memset(r->taken, 0, sizeof r->taken);
     memset(r->next_us, 0, sizeof r->next_us);
+    memset(r->handover, 0, sizeof r->handover);
     note_roles(r);
     start_remote(r);
     for (unsigned p = 0; p < SIM_PARTITIONS; p++) {

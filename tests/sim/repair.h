@@ -5,6 +5,7 @@
 #include "core/available/antientropy/census.h"
 #include "core/available/antientropy/coord_repair.h"
 #include "core/available/antientropy/exchange.h"
+#include "core/available/antientropy/handover.h"
 #include "core/available/antientropy/remote.h"
 #include "core/available/object/horizon.h"
 #include "tests/sim/sim.h"
@@ -46,6 +47,8 @@ struct repairer {
     uint64_t agreed_us[SIM_PARTITIONS]
                       [SIM_NODES];        /* the checkers': when the last agreement ended */
     uint64_t proposed_ms[SIM_PARTITIONS]; /* the last watermark that was proposed to the census */
+    uint64_t unhinted_us[SIM_PARTITIONS]; /* the notes of the workers */
+    struct handover handover[SIM_PARTITIONS];
     struct remote remote;
     struct run run[REPAIR_RUNS];
     struct census census;
@@ -83,6 +86,12 @@ void repair_broken(struct sim *s, unsigned node, unsigned leader, unsigned follo
 
 void repair_census_start(struct repairer *r);
 
+/* --- repair_hints.c --- */
+
+void repair_hints_expire(struct repairer *r);
+/* Begins a vnode's handover, or ends its worker's note. */
+void repair_hints_hand_over(struct repairer *r, unsigned partition);
+
 /* --- repair_disk.c --- */
 
 /* Host callbacks; arg is a struct run. */
@@ -113,6 +122,8 @@ void check_agreed(struct run *r);
  * or NULL if that has been given up. */
 void check_merged(struct sim *s, unsigned node, const struct run *run, const struct repair_MERGE *m,
                   struct slice took, uint64_t merged_us);
+/* A surplus vnode stops reporting the writes that it held at this time. */
+void check_handed_over(struct sim *s, unsigned node, unsigned partition, uint64_t noted_us);
 /* A surplus vnode is about to go. */
 void check_surplus(struct sim *s, unsigned node, unsigned partition);
 

@@ -275,23 +275,36 @@ void check_drop(struct sim *s, unsigned node, unsigned k)
         sim_fail(s, "%s: node %u drops as dead what nobody has deleted", s->key[k].name, node);
 }
 
-void check_surplus(struct sim *s, unsigned node, unsigned partition)
+/* Do the primaries have what a surplus vnode has stored before this time? */
+static void check_given(struct sim *s, unsigned node, unsigned partition, uint64_t before_us,
+                        const char *action)
 {
     const struct ring_walk *walk = &s->node[node].index.walk[partition];
 
     for (unsigned k = 0; k < s->keys; k++) {
         const struct blob *b = s->node[node].disk.live.given[k];
 
-        if (s->key[k].partition != partition || b == NULL)
+        if (s->key[k].partition != partition || b == NULL ||
+            s->node[node].disk.stored_us[k] >= before_us)
             continue;
         for (unsigned i = 0; i < node_primaries(s, node, k); i++) {
             unsigned primary = node_at(s, node, walk->member[i]);
 
             if (!amnesiac(s, primary) && !holds(s, primary, k, b))
-                sim_fail(s, "%s: node %u drops its surplus vnode, and node %u lacks what it has",
-                         s->key[k].name, node, primary);
+                sim_fail(s, "%s: node %u %s its surplus vnode, and node %u lacks what it has",
+                         s->key[k].name, node, action, primary);
         }
     }
+}
+
+void check_handed_over(struct sim *s, unsigned node, unsigned partition, uint64_t noted_us)
+{
+    check_given(s, node, partition, noted_us, "has handed over");
+}
+
+void check_surplus(struct sim *s, unsigned node, unsigned partition)
+{
+    check_given(s, node, partition, UINT64_MAX, "drops");
 }
 
 /* --- after healing --- */

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "core/available/object/horizon.h"
 #include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/mergeable.h"
 
@@ -205,9 +206,15 @@ static void play_fallback(struct sim *s)
     sever(s, fallback, true, apart_us);
     pass(s, SEC(2));
     write_at(s, fallback, LOOSE, false);
-    pass(s, apart_us - SEC(2));
+    pass(s, apart_us - SEC(3));
+    /* A stale vnode gives nothing to another data centre before it has been compared locally. */
+    s->repair_paused = sim_percent(s, 50);
+    if (s->repair_paused)
+        s->node[fallback].disk.vnode[s->key[LOOSE].partition].standing = STANDING_AWAY;
+    pass(s, SEC(1));
     gossip_raise(s, fallback, 1, DATACENTER_LEAVING);
     pass(s, SEC(10));
+    s->repair_paused = false;
 }
 
 /* The write stays younger than a watermark can be, and the fallback keeps it to itself. */

@@ -14,9 +14,11 @@
 #include "store/lmdb/residency.h"
 #include "workers/available/replica/cold_job.h"
 #include "workers/available/replica/coord_host.h"
+#include "workers/available/replica/hint_log.h"
 #include "workers/available/replica/hint_strays.h"
 #include "workers/available/replica/hint_targets.h"
 #include "workers/available/replica/ship_backlog.h"
+#include "workers/available/replica/unhinted.h"
 #include "workers/worker.h"
 
 #include <stdlib.h>
@@ -45,12 +47,6 @@ struct place {
     struct position cursor;
 };
 
-/* The time from the first hint for a member until none is left, for the log. */
-struct backlog {
-    bool open;
-    uint64_t delivered, expired;
-};
-
 struct handoff_state {
     struct hint_table table;
     struct hint_strays strays;
@@ -73,9 +69,9 @@ struct handoff_state {
     uint64_t oldest_ms;        /* of the last round */
     uint64_t overflowed_in_ms; /* when an overflow was last logged */
     uint64_t dropped_seen;     /* hints overflowed or expired, when last published */
-    struct backlog backlog[HINT_TARGETS];
+    struct hint_log log;
+    struct unhinted unhinted;
     struct ship_backlog sites[HINT_SITES];
-    struct log_limit begun_lines, ended_lines;
     struct cold_job delivery_job; /* the count too, which comes first */
     struct cold_job sweep_job;
     uint64_t recount_us; /* 0: never */
@@ -143,7 +139,8 @@ void handoff_host_recount(struct worker *w)
 
     hint_table_free(&st->table);
     st->recount_us = 0;
-    memset(st->backlog, 0, sizeof st->backlog);
+    unhinted_note_all(&st->unhinted); /* the target of a hint may be gone */
+    memset(st->log.backlog, 0, sizeof st->log.backlog);
     memset(&st->census, 0, sizeof st->census);
     memset(&st->sweep, 0, sizeof st->sweep);
     st->sweep_oldest_ms = UINT64_MAX;
@@ -326,6 +323,8 @@ static int forget_lost(struct worker *w, uint16_t target, uint32_t partition)
         return rc;
     if (is_site(target) && pair->count > pair->unverified)
         ship_backlog_reset(st->sites);
+    else if (pair->count > pair->unverified)
+        unhinted_note(&st->unhinted, partition);
     st->strays_dropped += pair->count - pair->unverified;
     while (pair->count > 0)
         hint_table_remove(&st->table, target, partition);
@@ -421,11 +420,13 @@ static void host_remove(void *arg, uint32_t partition, const struct node_id *id,
     /* It may have grown too old while its object was on its way. */
     if (rc != 0 && rc != -ERR_COLD)
         return;
+    if (!is_site(target) && !ring_keeps(&w->ring_index, partition, target - HINT_SITES))
+        unhinted_note(&w->handoff->unhinted, partition); /* it was not delivered */
     if (rc == -ERR_COLD)
         hint_table_note_unverified(&w->handoff->table, target, partition);
     if (rc == 0 ? drop(w, target, partition, pos)
                 : store_hint_remove(w->store, partition, id->b, pos) == 0)
-        w->handoff->backlog[target].delivered++;
+        w->handoff->log.backlog[target].delivered++;
     else if (is_site(target))
         handoff_rescan(w->handoff->handoff, handoff_datacenter_of(id), 0);
 }
@@ -521,6 +522,8 @@ static int add(struct worker *w, const struct new_hint *h, uint64_t *lsn)
     uint16_t target = find_target(w, &h->id);
     int rc = keep(w, target, h, lsn);
 
+    if (!is_site(target) && (rc != 0 || target == NO_TARGET))
+        unhinted_note(&st->unhinted, h->partition);
     if (is_site(target))
         ship_backlog_add(&st->sites[target], w, (uint8_t)(target + 1));
     if (rc == 0 && is_site(target)) {
@@ -554,7 +557,8 @@ static void note_expired(struct worker *w, uint16_t target, uint64_t time_ms)
         return;
     }
     worker_seg_count(&w->seg, CTR_hints_expired, 1);
-    w->handoff->backlog[target].expired++;
+    w->handoff->log.backlog[target].expired++;
+    unhinted_note(&w->handoff->unhinted, w->handoff->sweep.partition);
 }
 
 /* One batch of the pair that the sweep is in. 1: the pair is done, 0, or -ERR_COLD. */
@@ -638,33 +642,6 @@ static void keep_pace(struct worker *w)
                      st->pace.rate != 0 ? (uint32_t)clamp_u64(st->pace.rate, least, most) : most);
 }
 
-static void log_backlogs(struct worker *w)
-{
-    struct handoff_state *st = w->handoff;
-
-    for (uint16_t i = 0; i < w->view.member_count; i++) {
-        const struct member *m = &w->view.members[i];
-        struct backlog *b = &st->backlog[HINT_SITES + i];
-        bool pending = st->table.targets[HINT_SITES + i].count > 0;
-
-        if (pending && !b->open)
-            log_limited(&st->begun_lines, LOG_NOTICE,
-                        "hinted handoff: storing hints for %s, which has missed writes", m->name);
-        else if (!pending && b->open && m->state == MEMBER_LEFT)
-            log_limited(&st->ended_lines, LOG_NOTICE,
-                        "hinted handoff: no hints remain for %s, which has left the ring", m->name);
-        else if (!pending && b->open)
-            log_limited(&st->ended_lines, b->expired > 0 ? LOG_WARN : LOG_NOTICE,
-                        "hinted handoff: delivered %llu hint%s to %s, %llu expired, none pending",
-                        (unsigned long long)b->delivered, b->delivered == 1 ? "" : "s", m->name,
-                        (unsigned long long)b->expired);
-        if (pending)
-            b->open = true;
-        else
-            *b = (struct backlog){0};
-    }
-}
-
 static void sweep_pairs(struct worker *w)
 {
     struct handoff_state *st = w->handoff;
@@ -713,7 +690,7 @@ void handoff_host_sweep(struct worker *w)
     keep_pace(w);
     if (w->view.epoch == 0 || !census_done(w))
         return;
-    log_backlogs(w);
+    hint_log_update(&w->handoff->log, &w->view, &w->handoff->table);
     sweep(w);
     if (w->handoff->recount_us != 0 && w->engine.now_us >= w->handoff->recount_us)
         handoff_host_recount(w);
@@ -756,6 +733,7 @@ int handoff_host_open(struct worker *w)
         return -ERR_NOMEM;
     }
     hint_table_init(&st->table, w->conf.cluster.partitions);
+    unhinted_note_all(&st->unhinted); /* an earlier run may have dropped hints */
     coord_host_fill(w, &st->links);
     st->handoff = handoff_init(memory, &conf, &host);
     st->sweep_oldest_ms = UINT64_MAX;
@@ -858,6 +836,11 @@ uint64_t handoff_host_held(const struct worker *w, uint32_t partition)
     return held > 0 || census_done(w) ? held : 1;
 }
 
+struct unhinted *handoff_host_unhinted(struct worker *w)
+{
+    return &w->handoff->unhinted;
+}
+
 void handoff_host_publish(struct worker *w)
 {
     struct counter_block *c = &w->seg.body->counters;
@@ -888,6 +871,7 @@ void handoff_host_publish(struct worker *w)
         atomic_store_explicit(&w->seg.body->hint_dropped_us, w->engine.now_us,
                               memory_order_relaxed);
     st->dropped_seen = dropped;
+    counter_set(c, CTR_handovers_pending, unhinted_count(&st->unhinted, w));
     counter_set(c, CTR_hints_counting, !census_done(w));
     counter_set(c, CTR_hints_pending, pending);
     counter_set(c, CTR_hints_bytes, bytes);

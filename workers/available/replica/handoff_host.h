@@ -12,6 +12,7 @@
 
 struct worker;
 struct handoff_state;
+struct unhinted;
 
 /* Made before the first view. -ERR_NOMEM. */
 int handoff_host_open(struct worker *w);
@@ -53,6 +54,8 @@ int handoff_host_holds(struct worker *w, uint32_t partition, const struct node_i
 
 /* Hints of all targets in one partition; while they are being counted at least 1, for there may be some. */
 uint64_t handoff_host_held(const struct worker *w, uint32_t partition);
+
+struct unhinted *handoff_host_unhinted(struct worker *w);
 
 /* Copy the numbers to the counters in shared memory. */
 void handoff_host_publish(struct worker *w);

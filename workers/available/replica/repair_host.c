@@ -19,6 +19,7 @@
 #include "workers/available/replica/coord_host.h"
 #include "workers/available/replica/handoff_host.h"
 #include "workers/available/replica/root_check.h"
+#include "workers/available/replica/unhinted.h"
 #include "workers/worker.h"
 
 #include <errno.h>
@@ -166,8 +167,10 @@ static void tell_state(struct worker *w, const struct repair_STATE *m, struct re
                                                .full = !store_has_room(w->store)}};
     if (rc == 0 && m->flush != 0)
         store_flush(w->store, m->partition, m->flush == REPAIR_FLUSH_AWAITED);
-    if (rc == 0)
-        answer->u.STATE_DONE.hints = handoff_host_held(w, m->partition);
+    if (rc != 0)
+        return;
+    answer->u.STATE_DONE.hints = handoff_host_held(w, m->partition);
+    answer->u.STATE_DONE.unhinted = handoff_host_unhinted(w)->noted_us[m->partition];
 }
 
 /* Where the disk is full, the answer might wait for long, and all others behind it. */
@@ -243,6 +246,13 @@ static int change_vnode(struct worker *w, const struct repair *m, uint64_t *requ
     case REPAIR_DROP_VNODE:
         *request = m->u.DROP_VNODE.request;
         return drop_vnode(w, &m->u.DROP_VNODE);
+    case REPAIR_HANDED_OVER:
+        *request = m->u.HANDED_OVER.request;
+        if (store_vnode_id(w->store, m->u.HANDED_OVER.partition) == 0)
+            return -ERR_NOTFOUND;
+        unhinted_note_handover(handoff_host_unhinted(w), m->u.HANDED_OVER.partition,
+                               m->u.HANDED_OVER.given);
+        return 0;
     default:
         return -ERR_FORMAT;
     }
