@@ -63,7 +63,7 @@ void clients_answer(struct clients *c, struct pending *p, uint32_t part,
         command_clock_answer(p, part, answer, out);
     size_t len = resp_len(out) - before;
     if (len > LIMIT_VALUE)
-        len = conn_check_reply(conn, out, before);
+        len = conn_check_reply(conn, p->write, out, before);
     conn_learn_size(conn, len);
     command_ended(conn, p, c->stats.command_errors != errors);
     conn_ready(conn, p);

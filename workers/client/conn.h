@@ -343,8 +343,8 @@ void conn_refuse_reply(struct conn *conn, struct resp_out *out);
 void conn_took_part(struct conn *conn, struct pending *p, const struct coord_reply *answer);
 
 /* A reply has been appended to out->buf when out had `before` bytes. Replaces it by an error if the
- * connection could not keep it. Returns the bytes of the reply. */
-size_t conn_check_reply(struct conn *conn, struct resp_out *out, size_t before);
+ * connection could not keep it: by UNKNOWN if the request was a `write`. Returns the bytes of the reply. */
+size_t conn_check_reply(struct conn *conn, bool write, struct resp_out *out, size_t before);
 
 /* Is its unsent output one finished reply, no larger than a value may be? */
 bool conn_holds_one_value(const struct conn *conn);

@@ -157,16 +157,21 @@ bool conn_holds_one_value(const struct conn *conn)
            resp_len(&conn->out) <= conn->largest + RESP_AROUND;
 }
 
-void conn_refuse_reply(struct conn *conn, struct resp_out *out)
+static void refuse_reply(struct conn *conn, const char *beginning, struct resp_out *out)
 {
-    char text[160];
+    char text[200];
 
     snprintf(text, sizeof text,
-             "ERR reply exceeds maximum allowed size (%llu bytes, limits.client_output): ask for "
+             "%s reply exceeds maximum allowed size (%llu bytes, limits.client_output): ask for "
              "less at a time, or raise the limit",
-             (unsigned long long)conn_output_limit(conn));
+             beginning, (unsigned long long)conn_output_limit(conn));
     clients_count_error(conn->clients, text);
     resp_error(out, text);
+}
+
+void conn_refuse_reply(struct conn *conn, struct resp_out *out)
+{
+    refuse_reply(conn, "ERR", out);
 }
 
 void conn_check_parts(struct pending *p)
@@ -186,12 +191,13 @@ void conn_took_part(struct conn *conn, struct pending *p, const struct coord_rep
     conn_note_reply(conn, p->held);
 }
 
-size_t conn_check_reply(struct conn *conn, struct resp_out *out, size_t before)
+size_t conn_check_reply(struct conn *conn, bool write, struct resp_out *out, size_t before)
 {
     if (resp_len(out) - before > conn_output_limit(conn) + LIMIT_VALUE) {
         ASSERT(before >= out->sealed);
         out->buf.end = out->buf.start + (before - out->sealed);
-        conn_refuse_reply(conn, out);
+        refuse_reply(conn, write ? "UNKNOWN the writes may have taken effect, but the" : "ERR",
+                     out);
         resp_seal(out); /* gives the memory back */
     }
     return resp_len(out) - before;

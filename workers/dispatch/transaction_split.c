@@ -149,6 +149,14 @@ static int group_by_key(struct transaction_split *split)
 
 /* Joining. */
 
+static bool writes(const struct transaction_split *split, struct update u)
+{
+    for (uint32_t i = u.first; i < u.end; i++)
+        if (by_key(split)[i]->writes)
+            return true;
+    return false;
+}
+
 static void take_answer(struct pending *p, uint32_t part, const struct coord_reply *answer,
                         struct resp_out *out)
 {
@@ -166,7 +174,11 @@ static void take_answer(struct pending *p, uint32_t part, const struct coord_rep
     if (rc != 0)
         call_status(p, answer, replies);
     else if (start + reply.len > MAX_REPLY_BYTES)
-        resp_error(replies, "ERR reply exceeds maximum allowed size; the command was executed");
+        resp_error(
+            replies,
+            executed && writes(split, u)
+                ? "UNKNOWN the command was executed, but its reply exceeds maximum allowed size"
+                : "ERR reply exceeds maximum allowed size; nothing was changed");
     else
         resp_raw(replies, reply.data, reply.len);
     if (replies->failed)

@@ -529,6 +529,15 @@ bool data_request_take_batch_reply(struct slice *rest, struct slice *reply)
            slice_take(rest, load_le32(header.data + 1), reply);
 }
 
+/* The client's worker would replace such a reply with an error (conn_check_reply()), when it is too late to undo the writes. */
+static void check_reply_to_write(struct data_txn *txn, const struct resp_out *reply)
+{
+    uint64_t most = data_txn_settings(txn).reply_bytes;
+
+    if (most != 0 && resp_len(reply) > most + LIMIT_VALUE)
+        data_script_fail(txn, -ERR_LIMIT, DATA_REPLY_TOO_LONG);
+}
+
 static int execute(const struct data_keyspace *keyspace, struct buf *effects, struct slice request,
                    bool may_write, struct resp_out *reply,
                    const struct data_request_extension *extension, struct data_wait *wait)
@@ -570,6 +579,9 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
     else
         data_txn_fail(&txn, -ERR_FORMAT);
 
+    if (resp_len(reply) > LIMIT_VALUE && may_write &&
+        (txn.alone || head.data[0] == DATA_REQUEST_EXEC))
+        check_reply_to_write(&txn, reply);
     if (txn.reports_lookups && txn.lookups.hits + txn.lookups.misses > 0)
         add_lookups(&txn, reply);
     bool timed = txn.started_ns != 0;

@@ -12,6 +12,7 @@
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_probe.h"
+#include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
 
 #define COUNTER_MAX (((uint64_t)1 << DATA_COUNTER_BITS) - 1)
@@ -27,9 +28,6 @@
 #define TOO_MUCH_MEMORY                                                                            \
     "ERR the command or transaction needs more memory than limits.request_memory; nothing was "    \
     "changed. Split it up, or raise the limit"
-#define REPLY_TOO_LONG                                                                             \
-    "ERR reply exceeds maximum allowed size (limits.client_output); nothing was changed. Ask for " \
-    "less at a time, or raise the limit"
 #define ROW_TOO_LONG                                                                               \
     "ERR an element exceeds maximum allowed size (33554432 bytes); nothing was changed"
 
@@ -136,7 +134,7 @@ bool data_admit(struct data_txn *txn, uint64_t bytes)
         fail_with(txn, -ERR_LIMIT, txn->keyspace->lender != NULL ? DATA_TOO_MUCH : TOO_MUCH_MEMORY);
     if (txn->reply != NULL && resp_len(txn->reply) > LIMIT_GROUP_REPLY &&
         resp_len(txn->reply) > data_reply_limit(txn))
-        fail_with(txn, -ERR_LIMIT, reply_has_pieces(txn) ? REPLY_TOO_LONG : DATA_TOO_MUCH);
+        fail_with(txn, -ERR_LIMIT, reply_has_pieces(txn) ? DATA_REPLY_TOO_LONG : DATA_TOO_MUCH);
     return txn->error == 0;
 }
 

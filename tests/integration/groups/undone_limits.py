@@ -68,6 +68,28 @@ def a_transaction_fails_as_a_whole() -> None:
 
 
 @case
+def a_write_whose_reply_is_too_large_is_undone_or_unknown() -> None:
+    small = Cluster(nodes=1, workers=2, options=[*OPTIONS, "client_output=1mb"])
+    small.shard(2, 4)
+    job = b"j" * (5 << 20)
+    for database in (1, 2):
+        with small.redis(1) as r:
+            r("SELECT", database)
+            for _ in range(2):
+                r("RPUSH", "job", job)
+            for commands in ([("MULTI",), ("INCR", "done"), ("LRANGE", "job", 0, -1), ("EXEC",)],
+                             [("LPOP", "job", 2)], [("BLMPOP", 0, 2, "job", "done", "LEFT", "COUNT", 2)],
+                             [("EVAL", "return redis.call('lpop', KEYS[2], 2)", 2, "done", "job")]):
+                expect_undone(r, r.pipeline(commands)[-1], "nothing was changed")
+                equal(r("LLEN", "job"), 2)
+    with small.redis(1) as r:
+        r("HSET", "done", "job", job[:200000])
+        reply = r.pipeline([("MULTI",), ("HSET", "done", "new", 1), *[("HGET", "done", "job")] * 50, ("EXEC",)])[-1]
+        assert isinstance(reply, Error) and "exceeds" in str(reply), str(reply)[:99]
+        equal(r("HEXISTS", "done", "new"), int(str(reply).startswith("UNKNOWN")), reply)
+
+
+@case
 def database_0_does_the_same() -> None:
     with cluster.redis(1) as r, cluster.redis(1) as subscriber:
         for code, text in ((f"redis.pcall('hset', KEYS[1], 'f', {LARGE})", "exceeds"),
