@@ -67,14 +67,14 @@ static void disconnect(struct pubsub_subscriber *s)
     struct conn *conn = conn_of_subscriber(s);
     struct clients *c = conn->clients;
 
-    if (conn->doomed)
+    if (conn->doomed || sentinel_is_only_source(conn))
         return;
     c->stats.subscribers_dropped++;
-    log_limited(
-        &c->subscriber_log, LOG_WARN,
-        "disconnecting subscriber %llu (%s): it may have missed messages, because a link to "
-        "another worker failed or one of its patterns takes too long to match",
-        (unsigned long long)conn->id, conn->peer);
+    log_limited(&c->subscriber_log, LOG_WARN,
+                "disconnecting subscriber %llu (%s): it may have missed messages, because a leader "
+                "or a link to "
+                "another worker failed, or one of its patterns takes too long to match",
+                (unsigned long long)conn->id, conn->peer);
     conn_doom(conn);
 }
 

@@ -521,6 +521,9 @@ static void answer_exec(struct pending *p, uint32_t database, const struct coord
     uint64_t count;
 
     (void)database;
+    /* The writes may have taken effect, but their messages will not be published. */
+    if (answer->status == -ERR_UNKNOWN && p->arg[0] != 0 && t->published > 0)
+        pubsub_report_loss(conn->clients->engine->pubsub);
     if (answer->status != 0) {
         database_fail(p, answer->status, out);
     } else if (!resp_split_array(&elements, &count)) {

@@ -124,6 +124,9 @@ bool pubsub_wants(const struct pubsub *ps, uint8_t kind);
 void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, uint8_t channels,
                  struct slice subject, struct slice body);
 
+/* Committed messages may be lost, and nobody knows their channels. Every worker disconnects its subscribers. */
+void pubsub_report_loss(struct pubsub *ps);
+
 /* This worker's notify-keyspace-events (core/linearizable/data/data_event.h). An event is published if the setting of any
  * worker selects it. */
 void pubsub_set_events(struct pubsub *ps, uint32_t events);
@@ -161,6 +164,9 @@ void pubsub_view(struct pubsub *ps, const struct ring_view *view);
 int pubsub_receive(struct pubsub *ps, uint16_t member, uint16_t worker, const struct msg_PUBSUB *m);
 
 void pubsub_link_down(struct pubsub *ps, uint16_t member, uint16_t worker);
+
+/* This worker is about to exit. From now on a probe follows its messages at once, so that its exit does not look like a crash. */
+void pubsub_stop(struct pubsub *ps);
 
 /* Send the changes of subscriptions and end waits. Call it in every iteration of the event loop, before the
  * links write, and at least every 100 ms. A worker that has not answered for `timeout_us` is unresponsive. */

@@ -81,6 +81,8 @@ struct pubsub_peer {
     uint64_t sent, received;
     uint64_t checked;   /* how many of `sent` it has received, or knows to be lost */
     uint64_t published; /* its count, when last heard */
+    bool is_sending;    /* no CHANGES has followed its last published message */
+    bool owes_probe;    /* none has followed ours */
     struct pubsub_peer *next_target;
     bool is_target;
     uint64_t receivers; /* of the message that is being routed */
@@ -135,8 +137,10 @@ struct pubsub {
     bool has_roster;                         /* a bit of it has been set */
     bool knows_all;                          /* every worker of the view is a peer */
     bool has_view;
-    bool lacks_pieces; /* the view has a member without PROTOCOL_MESSAGE_PIECES */
-    bool learning;     /* since the first view, some responsive worker has not sent its snapshot */
+    bool stopping;
+    bool probes_at_stop; /* all members have pubsub_stop() */
+    bool lacks_pieces;   /* the view has a member without PROTOCOL_MESSAGE_PIECES */
+    bool learning; /* since the first view, some responsive worker has not sent its snapshot */
     uint64_t learning_us; /* the first turn with a view */
     struct pubsub_member members[LIMIT_MEMBERS];
     LIST_HEAD(, pubsub_peer) peers;
@@ -186,6 +190,9 @@ void pubsub_table_remove(struct pubsub *ps, struct pubsub_subscription *sub);
 void pubsub_peer_note(struct pubsub *ps, const struct pubsub_topic *topic, uint32_t count);
 
 void pubsub_peer_close_all(struct pubsub *ps);
+
+/* Disconnect all local subscribers. */
+void pubsub_peer_disconnect(struct pubsub *ps);
 
 /* pubsub_link.c. The functions that send return false if the link or the queue did not take the message. */
 

@@ -41,6 +41,7 @@ static bool send_body(struct pubsub *ps, struct pubsub_peer *peer, const struct 
     bool is_piece = len < m->body.len;
 
     peer->sent++; /* also if the link refuses it: the peer then sees a gap */
+    peer->owes_probe = true;
     peer->unpieced = is_piece ? peer->unpieced : peer->sent;
     if (peer->remote &&
         ps->links.backlog(ps->links.context, peer->member, peer->worker) > PUBSUB_REMOTE_BACKLOG)
@@ -143,11 +144,8 @@ bool pubsub_link_forward(struct pubsub *ps, struct pubsub_peer *peer,
 
 static void lose_pieces(struct pubsub *ps, struct pubsub_peer *peer)
 {
-    struct pubsub_subscriber *s;
-
     buf_free(&peer->pieces);
-    LIST_FOREACH (s, &ps->subscribers, link)
-        ps->clients.disconnect(s);
+    pubsub_peer_disconnect(ps);
 }
 
 bool pubsub_link_add_piece(struct pubsub *ps, struct pubsub_peer *peer, const struct msg_PUBSUB *m)

@@ -106,6 +106,7 @@ static void send_changes(struct pubsub *ps, struct pubsub_peer *peer, uint64_t b
     if (peer->asked_us == 0)
         peer->asked_us = ps->now_us;
     peer->probe_us = ps->now_us + PROBE_US;
+    peer->owes_probe = false;
     pubsub_link_send(
         ps, peer,
         (struct msg_PUBSUB){.type = PUBSUB_CHANGES,
@@ -309,6 +310,20 @@ static void end_waits(struct pubsub *ps)
     }
 }
 
+void pubsub_stop(struct pubsub *ps)
+{
+    ps->stopping = true;
+}
+
+static void send_owed_probes(struct pubsub *ps)
+{
+    struct pubsub_peer *peer;
+
+    LIST_FOREACH (peer, &ps->peers, link)
+        if (peer->owes_probe && peer->queued_bytes == 0)
+            send_changes(ps, peer, ps->version, slice_of(nullptr, 0));
+}
+
 void pubsub_turn(struct pubsub *ps, uint64_t now_us, uint64_t timeout_us)
 {
     ps->now_us = now_us;
@@ -319,8 +334,45 @@ void pubsub_turn(struct pubsub *ps, uint64_t now_us, uint64_t timeout_us)
         flush_changes(ps);
     if (now_us >= ps->tick_us)
         tick(ps);
+    if (ps->stopping)
+        send_owed_probes(ps);
     if (ps->learning || buf_len(&ps->waiters) > 0)
         end_waits(ps);
+}
+
+/* Losses. */
+
+void pubsub_peer_disconnect(struct pubsub *ps)
+{
+    struct pubsub_subscriber *s;
+
+    LIST_FOREACH (s, &ps->subscribers, link)
+        ps->clients.disconnect(s);
+}
+
+/* The loss counts as one message for every worker, so check_for_loss() finds it, also after a partition. */
+void pubsub_report_loss(struct pubsub *ps)
+{
+    struct pubsub_peer *peer;
+
+    ps->published++;
+    LIST_FOREACH (peer, &ps->peers, link) {
+        peer->sent++;
+        peer->owes_probe = true;
+    }
+    if (ps->flushed != ps->version)
+        flush_changes(ps);
+    send_owed_probes(ps);
+    pubsub_peer_disconnect(ps);
+}
+
+/* A worker that has crashed sends no count that would show a gap. It may have had more messages, unless a probe has followed the
+ * last one. */
+static void suspect_crash(struct pubsub *ps, struct pubsub_peer *peer)
+{
+    if (peer->is_sending && ps->probes_at_stop)
+        pubsub_peer_disconnect(ps);
+    peer->is_sending = false;
 }
 
 /* Receiving. */
@@ -342,6 +394,7 @@ static void request_snapshot(struct pubsub *ps, struct pubsub_peer *peer)
 /* The peer is new, or has lost what it knew of this worker. */
 static void start_session(struct pubsub *ps, struct pubsub_peer *peer, uint64_t session)
 {
+    suspect_crash(ps, peer);
     forget_subscriptions(ps, peer);
     pubsub_link_drop(ps, peer);
     peer->peer_session = session;
@@ -367,6 +420,7 @@ static void check_for_loss(struct pubsub *ps, struct pubsub_peer *peer, const st
             ps->clients.disconnect(s);
     if (gap)
         buf_free(&peer->pieces);
+    peer->is_sending = carries_one || (peer->is_sending && m->type != PUBSUB_CHANGES);
     peer->received = m->sent;
     peer->published = m->published;
 }
@@ -479,6 +533,8 @@ void pubsub_link_down(struct pubsub *ps, uint16_t member, uint16_t worker)
     if (peer == NULL)
         return;
     peer->down = true;
+    if (!peer->remote) /* a cut between data centres is likelier, and its end shows any gap */
+        suspect_crash(ps, peer);
     pubsub_link_drop(ps, peer);
 }
 
@@ -549,6 +605,7 @@ void pubsub_view(struct pubsub *ps, const struct ring_view *view)
     ASSERT(ps->links.send != NULL);
     ps->self = view->self;
     ps->lacks_pieces = ring_protocol(view) < PROTOCOL_MESSAGE_PIECES;
+    ps->probes_at_stop = ring_protocol(view) >= PROTOCOL_EMITTED_MESSAGES;
     move_remote_members(ps, view);
     for (uint16_t i = 0; i < LIMIT_MEMBERS; i++) {
         const struct member *m = &view->members[i];

@@ -351,6 +351,30 @@ void sentinel_subscribed(struct conn *conn, enum pubsub_kind kind, struct slice 
     follow(conn->clients);
 }
 
+/* Clients also subscribe to events that never occur here, such as "+sentinel" and "[-+]odown". */
+static bool is_for_events(const struct conn *conn, enum pubsub_kind kind, struct slice name)
+{
+    if (kind == PUBSUB_SHARD || name.len == 0)
+        return false;
+    if (name.data[0] == '+' || name.data[0] == '-')
+        return true;
+    return kind == PUBSUB_PATTERN &&
+           (names_event(name) || slice_has_prefix(name, slice_str("[-+]")) ||
+            (selects_event(kind, name) && wants_events(conn, kind, name, false)));
+}
+
+bool sentinel_is_only_source(const struct conn *conn)
+{
+    struct slice name;
+
+    for (int kind = 0; kind < PUBSUB_KINDS && conn->sentinel_listener; kind++)
+        for (const struct pubsub_subscription *at = nullptr;
+             (at = pubsub_next(&conn->subscriber, kind, at, &name)) != nullptr;)
+            if (!is_for_events(conn, kind, name))
+                return false;
+    return conn->sentinel_listener;
+}
+
 void sentinel_forget(struct conn *conn)
 {
     ASSERT(conn->clients->sentinel->listeners >= conn->sentinel_listener);

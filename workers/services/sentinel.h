@@ -60,6 +60,9 @@ bool sentinel_is_up(const struct engine *e, uint16_t member);
 void sentinel_subscribed(struct conn *conn, enum pubsub_kind kind, struct slice name);
 void sentinel_forget(struct conn *conn);
 
+/* Has the connection subscribed only to Sentinel's events? This worker makes those, so no link or leader can lose them. */
+bool sentinel_is_only_source(const struct conn *conn);
+
 /* For a stopping worker: have its subscribers heard who succeeds this node? */
 bool sentinel_is_settled(struct clients *c);
 

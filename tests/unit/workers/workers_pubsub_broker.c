@@ -1,6 +1,7 @@
 /* The publish/subscribe brokers of three workers, over links that the test delays, cuts and heals. */
 #include "base/err.h"
 #include "core/linearizable/data/data_event.h"
+#include "core/protocol.h"
 #include "ipc/msg_codec.h"
 #include "workers/pubsub/pubsub.h"
 
@@ -254,6 +255,68 @@ static void a_subscription_that_a_publisher_did_not_know_is_disconnected(void **
     leave(1, &late);
 }
 
+static void a_reported_loss_disconnects_the_subscribers_of_all_workers(void **)
+{
+    struct client clients[NODES] = {};
+
+    for (int i = 0; i < NODES; i++)
+        subscribe(i, &clients[i], PUBSUB_CHANNEL, "news");
+    settle();
+    isolate(2, true);
+    pubsub_report_loss(nodes[0].broker);
+    run(STEP_US);
+    assert_true(clients[0].disconnected && clients[1].disconnected && !clients[2].disconnected);
+    isolate(2, false);
+    settle();
+    assert_true(clients[2].disconnected);
+    for (int i = 0; i < NODES; i++)
+        leave(i, &clients[i]);
+}
+
+static void a_worker_can_report_a_loss_before_it_knows_the_subscribers(void **)
+{
+    struct client a = {};
+
+    subscribe(1, &a, PUBSUB_CHANNEL, "news");
+    settle();
+    restart(0);
+    pubsub_report_loss(nodes[0].broker);
+    settle();
+    assert_true(a.disconnected);
+    leave(1, &a);
+}
+
+static void only_the_crash_of_a_worker_that_is_publishing_disconnects_subscribers(void **)
+{
+    enum { IDLE, STOPS, RESTARTS, STAYS_DOWN, ENDINGS };
+
+    for (uint16_t i = 0; i < NODES; i++)
+        view.members[i].protocol = PROTOCOL_NEWEST;
+    restart(1);
+    for (int ending = IDLE; ending < ENDINGS; ending++) {
+        struct client a = {};
+
+        subscribe(1, &a, PUBSUB_CHANNEL, "news");
+        settle();
+        assert_int_equal(publish(0, "news"), 1);
+        if (ending == STOPS) {
+            pubsub_stop(nodes[0].broker);
+            run(STEP_US);
+        } else if (ending == IDLE) {
+            settle();
+        }
+        carry(0, 1);
+        if (ending != RESTARTS) {
+            pubsub_link_down(nodes[1].broker, 0, 0);
+            assert_int_equal(a.disconnected, ending == STAYS_DOWN);
+        }
+        restart(0);
+        settle();
+        assert_int_equal(a.disconnected, ending >= RESTARTS);
+        leave(1, &a);
+    }
+}
+
 static void a_worker_whose_link_refuses_delays_no_subscriber(void **state)
 {
     (void)state;
@@ -472,6 +535,9 @@ int main(void)
         TEST(nothing_is_sent_while_no_client_subscribes),
         TEST(a_partition_disconnects_subscribers_only_if_a_message_was_lost),
         TEST(a_subscription_that_a_publisher_did_not_know_is_disconnected),
+        TEST(a_reported_loss_disconnects_the_subscribers_of_all_workers),
+        TEST(a_worker_can_report_a_loss_before_it_knows_the_subscribers),
+        TEST(only_the_crash_of_a_worker_that_is_publishing_disconnects_subscribers),
         TEST(a_worker_whose_link_refuses_delays_no_subscriber),
         TEST(a_restarted_worker_learns_the_subscriptions_before_it_publishes),
         TEST(a_backed_up_link_makes_its_publishers_wait),
