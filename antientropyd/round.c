@@ -106,6 +106,10 @@ static void find_peers(struct antientropyd *a, uint32_t p)
     for (uint8_t i = 0; keeps && a->index.other[p].count > 0 && i < a->index.other[p].primaries;
          i++)
         add_peer(a, v, &old, a->index.other[p].member[i]);
+    /* The data centre that a lost replica waits for may have been removed. The end of an exchange finds that. */
+    for (uint8_t i = 0; i < v->peer_count && v->standing != STANDING_WHOLE; i++)
+        if (remote_is_lost(&a->remote, p))
+            v->peer[i].due_us = 0;
 }
 
 void round_view(struct antientropyd *a)

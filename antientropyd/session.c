@@ -246,14 +246,19 @@ static bool only_gives(const struct antientropyd *a, uint32_t partition)
     return a->view.self == RING_NO_OWNER || !ring_keeps(&a->index, partition, a->view.self);
 }
 
+/* Is the replica filled from another data centre, also when it lacks nothing of its local peers? */
+static bool fills_remotely(const struct antientropyd *a, uint32_t partition)
+{
+    return !remote_bootstraps_in_sync(&a->view) || remote_is_lost(&a->remote, partition);
+}
+
 /* What may be too much for an overlay, the other replicas would find lacking once more. Where clients write so much
  * that most differences are in flight, they will find some in any case. An empty tree gets no overlay at all, and a
  * joining replica would be filled over the long distance again. */
 static bool needs_write_back(const struct session *s, const struct exchange_stats *stats,
                              uint64_t bytes)
 {
-    if (s->vnode.root == 0 && stats->news_here > 0 &&
-        s->owner->view.datacenters[0].state == DATACENTER_JOINING)
+    if (s->vnode.root == 0 && stats->news_here > 0 && fills_remotely(s->owner, s->partition))
         return true;
     /* Dozens of remote exchanges share a connection, and so its count of bytes. */
     return (s->remote ? s->bytes : bytes) > LIMIT_OVERLAY / 2 &&
@@ -419,7 +424,7 @@ static bool is_behind(const struct session *s)
                                     s->asked_ms >= since ? s->asked_ms - since + 1 : 0);
     if (!s->ours && s->open.since != 0 && since + s->open.since <= s->asked_ms)
         return true;
-    if (s->remote && s->owner->view.datacenters[0].state != DATACENTER_JOINING &&
+    if (s->remote && !fills_remotely(s->owner, s->partition) &&
         since <= remote_needs_ms(&s->owner->remote, s->partition, &s->peer_id) + 1)
         return true;
     return both_whole(s) && since + FRESH_MS < s->asked_ms;
@@ -430,7 +435,7 @@ static bool is_behind(const struct session *s)
 static bool is_to_begin(const struct antientropyd *a, const struct repair_OPEN *open,
                         const struct node_id *peer)
 {
-    if (!remote_bootstraps_in_sync(&a->view) && !round_lacks(a, open->partition, peer))
+    if (fills_remotely(a, open->partition) && !round_lacks(a, open->partition, peer))
         return false;
     return open->since == 0 && (open->flags & EXCHANGE_WHOLE) != 0 &&
            standing_needs_ms(a, open->partition) != 0 && round_reaches(a, open->partition, peer);

@@ -187,6 +187,25 @@ uint64_t standing_needs_ms(const struct antientropyd *a, uint32_t partition)
     return v->heard_ms;
 }
 
+/* Another data centre lacks the writes that were not shipped, so a refill from there is a possible loss too. */
+static void end_rebuild(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode)
+{
+    const struct vnode_info *v = &a->vnodes.info[p];
+    enum standing next =
+        remote_judge_rebuilt(&a->remote, p, vnode->horizon != 0, datacenters_now());
+
+    if (next == STANDING_MISSING && vnode->standing == STANDING_AWAY)
+        ask_not_stale(a, p, vnode->vnode);
+    if (next == STANDING_MISSING)
+        standing_note(a, p, vnode->vnode, next);
+    if (next != STANDING_WHOLE)
+        return;
+    if (v->peer_count > 0 && (!v->has_intact_peer || remote_is_lost(&a->remote, p)) &&
+        vnode->horizon == 0)
+        data_loss_signal(a->conf.node.runtime_dir, DATA_LOSS_UNREPAIRED);
+    ask_whole(a, p, vnode->vnode);
+}
+
 static void review(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode)
 {
     struct vnode_info *v = &a->vnodes.info[p];
@@ -207,12 +226,8 @@ static void review(struct antientropyd *a, uint32_t p, const struct repair_STATE
         return;
     if (vnode->standing != STANDING_WHOLE) {
         /* What the others had only in their write buffers was not compared. */
-        if (horizon_complete(&v->taken, &a->view, walk, v->heard_ms, false) &&
-            remote_allows_in_sync(&a->remote, p)) {
-            if (v->peer_count > 0 && !v->has_intact_peer && vnode->horizon == 0)
-                data_loss_signal(a->conf.node.runtime_dir, DATA_LOSS_UNREPAIRED);
-            ask_whole(a, p, vnode->vnode);
-        }
+        if (horizon_complete(&v->taken, &a->view, walk, v->heard_ms, false))
+            end_rebuild(a, p, vnode);
     } else if (a->index.other[p].count == 0) {
         move_horizon(a, p, vnode);
     }

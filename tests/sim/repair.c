@@ -613,11 +613,13 @@ static void care_for_primary(struct repairer *r, unsigned partition)
     struct horizon *h = repair_agreements(r, partition);
     v->stamp_ms = node_wall_ms(s, r->node);
     if (v->standing != STANDING_WHOLE &&
-        horizon_complete(&r->taken[partition], &node->view, walk, r->heard_ms[partition], false) &&
-        remote_allows_in_sync(&r->remote, partition)) {
-        v->standing = STANDING_WHOLE;
-        v->whole_us = s->now;
-        sim_trace(s, "whole", r->node, partition, v->id);
+        horizon_complete(&r->taken[partition], &node->view, walk, r->heard_ms[partition], false)) {
+        v->standing =
+            (uint8_t)remote_judge_rebuilt(&r->remote, partition, v->horizon_ms != 0, repair_now(r));
+        if (v->standing == STANDING_WHOLE) {
+            v->whole_us = s->now;
+            sim_trace(s, "whole", r->node, partition, v->id);
+        }
     }
     if (v->standing != STANDING_WHOLE || node->index.other[partition].count > 0)
         return;

@@ -191,13 +191,14 @@ void remote_set_view(struct remote *r, const struct ring_view *view, const struc
 
 static void forget_sync_times(struct remote_vnode *v, uint64_t now_ms)
 {
-    v->caught_up_ms = 0;
+    v->caught_up_ms = v->lost_ms = 0;
+    v->has_intact_source = false;
     for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++) {
         v->in[slot].fresh_ms = v->in[slot].reopened_ms = 0;
         for (uint8_t i = 0; i < v->in[slot].count; i++) {
             struct remote_peer *peer = &v->in[slot].peer[i];
 
-            peer->agreed_ms = peer->taken_ms = peer->due_us = 0;
+            peer->agreed_ms = peer->taken_ms = peer->compared_ms = peer->due_us = 0;
             peer->known_ms = now_ms;
         }
     }
@@ -229,6 +230,9 @@ void remote_heard(struct remote *r, uint32_t partition, uint64_t vnode, enum sta
     for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++)
         if (v->id != vnode || v->standing != standing)
             remote_gaps_reopen(r, partition, slot);
+    if (standing == STANDING_WHOLE || !remote_keeps(r, partition))
+        v->lost_ms = 0;
+    v->has_intact_source &= remote_keeps(r, partition);
     v->id = vnode;
     v->standing = (uint8_t)standing;
 }
@@ -262,11 +266,24 @@ static bool record(struct remote *r, unsigned slot, const struct node_id *id,
     struct remote_peer *peer = remote_find_peer(r, mine->partition, slot, id);
     uint32_t role = exchange_theirs_flags(x) & (EXCHANGE_WHOLE | EXCHANGE_SURPLUS);
 
-    if (peer == NULL || role != EXCHANGE_WHOLE || r->vnodes[mine->partition].id != mine->vnode)
+    if (peer == NULL || r->vnodes[mine->partition].id != mine->vnode)
+        return false;
+    peer->compared_ms = max_u64(peer->compared_ms, exchange_taken_until(x));
+    if (role != EXCHANGE_WHOLE)
         return false;
     peer->agreed_ms = max_u64(peer->agreed_ms, exchange_as_of(x));
     peer->taken_ms = max_u64(peer->taken_ms, exchange_taken_until(x));
     return true;
+}
+
+static void note_source(struct remote *r, const struct exchange *x)
+{
+    const struct exchange_side *mine = exchange_mine(x);
+
+    if (r->vnodes != NULL && r->vnodes[mine->partition].id == mine->vnode &&
+        exchange_outcome(x) == EXCHANGE_AGREEMENT && exchange_is_led(x) &&
+        exchange_peer_is_intact(x))
+        r->vnodes[mine->partition].has_intact_source = true;
 }
 
 bool remote_ended(struct remote *r, const struct node_id *peer, const struct exchange *x,
@@ -282,6 +299,7 @@ bool remote_ended(struct remote *r, const struct node_id *peer, const struct exc
     ASSERT(exchange_outcome(x) != EXCHANGE_RUNNING);
     remote_note_time(r, now.wall_ms);
     if (!mine->remote) {
+        note_source(r, x);
         remote_schedule_hear(r, peer, x, now);
         return counts;
     }
@@ -385,6 +403,76 @@ uint64_t remote_oldest_sync_ms(const struct remote *r, uint8_t dc, uint64_t now_
     return oldest_ms;
 }
 
+/* ---- lost replicas ---- */
+
+bool remote_is_lost(const struct remote *r, uint32_t partition)
+{
+    ASSERT(r->vnodes == NULL || partition < r->partitions);
+    return r->vnodes != NULL && r->vnodes[partition].lost_ms != 0;
+}
+
+static bool is_serving(const struct remote *r, unsigned slot)
+{
+    return r->slot[slot].id != 0 && datacenter_serves(remote_datacenter(r, slot));
+}
+
+/* What a lost replica has from the primaries of one data centre. */
+struct sources {
+    unsigned compared, in_sync; /* the second is a part of the first */
+    unsigned awaited, declined; /* the reachable others; likewise */
+};
+
+static struct sources count_sources(const struct remote *r, uint32_t partition, unsigned slot)
+{
+    const struct remote_vnode *v = &r->vnodes[partition];
+    const struct remote_replicas *in = &v->in[slot];
+    struct sources sources = {};
+
+    for (const struct remote_peer *peer = in->peer; peer < in->peer + in->settled; peer++) {
+        if (peer->compared_ms > v->lost_ms) {
+            sources.compared++;
+            sources.in_sync += peer->taken_ms > v->lost_ms;
+        } else if (peer->reachable) {
+            sources.awaited++;
+            sources.declined += peer->declined;
+        }
+    }
+    return sources;
+}
+
+static bool is_refilled(const struct remote *r, uint32_t partition)
+{
+    bool has_all = true;
+
+    for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++) {
+        if (!is_serving(r, slot))
+            continue;
+        struct sources sources = count_sources(r, partition, slot);
+
+        if (sources.in_sync > 0 && sources.awaited == sources.declined)
+            return true;
+        has_all &= sources.compared > 0 && sources.awaited == 0;
+    }
+    return has_all;
+}
+
+enum standing remote_judge_rebuilt(struct remote *r, uint32_t partition, bool has_watermark,
+                                   struct remote_time now)
+{
+    ASSERT(partition < r->partitions);
+    if (r->vnodes == NULL)
+        return remote_allows_in_sync(r, partition) ? STANDING_WHOLE : STANDING_MISSING;
+    struct remote_vnode *v = &r->vnodes[partition];
+
+    if (!remote_allows_in_sync(r, partition))
+        return (enum standing)v->standing;
+    if (!datacenter_serves(&r->view->datacenters[0]) || COORD_BUG(REBUILT_FROM_NOTHING))
+        return STANDING_WHOLE;
+    if (v->lost_ms == 0 && !has_watermark && !v->has_intact_source)
+        v->lost_ms = remote_note_time(r, now.wall_ms);
+    return v->lost_ms == 0 || is_refilled(r, partition) ? STANDING_WHOLE : STANDING_MISSING;
+}
+
 /* ---- joining and draining ---- */
 
 uint64_t remote_work_since_ms(const struct remote *r)
@@ -462,15 +550,16 @@ uint64_t remote_peer_needs_ms(const struct remote *r, uint32_t partition, unsign
 {
     const struct remote_vnode *v = &r->vnodes[partition];
     uint64_t since_ms = work_since_ms(r, slot), gap_ms = remote_gaps_needs_ms(r, partition, slot);
+    bool is_source = peer < v->in[slot].peer + v->in[slot].settled;
 
+    if (v->lost_ms != 0 && is_serving(r, slot) && is_source && peer->compared_ms <= v->lost_ms)
+        return v->lost_ms;
     if (gap_ms != 0)
         return peer->agreed_ms <= gap_ms ? gap_ms : 0;
     if (!is_partner(r, slot) || is_done_with(r, partition, slot))
         return 0;
     if (r->state == DATACENTER_DRAINING)
         return peer->agreed_ms <= since_ms ? since_ms : 0;
-    bool is_source = peer < v->in[slot].peer + v->in[slot].settled;
-
     return v->standing != STANDING_WHOLE && is_source && peer->taken_ms <= since_ms ? since_ms : 0;
 }
 

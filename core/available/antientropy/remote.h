@@ -10,13 +10,17 @@
  * (core/available/object/horizon.h). It stands still while a remote ring is unknown, and until the local data centre is active.
  *
  * Who takes part. Replicas that are in sync compare in both directions. Others are rebuilt locally, so a cut delays no
- * rebuild. There are two exceptions, and both only initiate:
+ * rebuild. There are three exceptions, and the first two only initiate:
  *
  *   JOINING   A replica comes in sync only when it is *filled*: from each serving data centre it has taken the data of
  *             every reachable primary, and of at least half of them. So it has met every write quorum.
  *   DRAINING  A vnode, also a fallback's or a surplus one, is *drained* when at least half of the primaries of each
  *             remaining data centre have its data; all replicas, if the partition moves there. From LEAVING on, no vnode
  *             is deleted before it is drained.
+ *   Lost      A replica has been compared with its local peers, and neither it nor any of them is intact. It stays incomplete
+ *             until it has taken the data of one serving data centre's replicas that are reachable and in sync. All data
+ *             centres may have lost the partition. So lost replicas also serve each other, and it is enough to have
+ *             been compared with the reachable replicas of every one.
  *
  * A vnode that this node does not keep also initiates to close a gap in shipping (remote_gaps.h).
  *
@@ -132,11 +136,11 @@ uint16_t remote_next(const struct remote *r, uint32_t partition, struct remote_t
 bool remote_may_begin(const struct remote *r, uint32_t partition);
 
 /* May it serve a remote peer's OPEN? 0, or the refusal: -ERR_DENIED if the view lacks the peer, -ERR_NOTWHOLE if the vnode
- * is not a replica in sync, -ERR_BUSY if hints or another replica go first. */
+ * is not a replica in sync, unless both are lost, -ERR_BUSY if hints or another replica go first. */
 int remote_admit(const struct remote *r, const struct node_id *peer, const struct repair_OPEN *open,
                  struct remote_time now);
 
-/* While the vnode joins, drains or closes a gap: the time that an exchange with this remote peer has to cover. Else 0. */
+/* While the vnode joins, drains, is lost or closes a gap: the time that an exchange with this remote peer has to cover. Else 0. */
 uint64_t remote_needs_ms(const struct remote *r, uint32_t partition, const struct node_id *peer);
 
 /* Completes a side for an exchange with any peer. For a remote one it also sets needs_ms. */
@@ -178,6 +182,13 @@ static inline bool remote_bootstraps_in_sync(const struct ring_view *view)
     return view->datacenters[0].state != DATACENTER_WAITING &&
            view->datacenters[0].state != DATACENTER_JOINING;
 }
+
+/* The local rules would bring the replica in sync. Returns the standing that it is to take instead of its present one. */
+enum standing remote_judge_rebuilt(struct remote *r, uint32_t partition, bool has_watermark,
+                                   struct remote_time now);
+
+/* Has that found the replica lost, and is it still out of sync? */
+bool remote_is_lost(const struct remote *r, uint32_t partition);
 
 /* These add to the local rules. May the replica come in sync? May the surplus vnode be deleted? */
 bool remote_allows_in_sync(const struct remote *r, uint32_t partition);

@@ -9,14 +9,15 @@ struct remote_peer {
     struct node_id id;
     uint16_t member;
     bool reachable;
-    bool declined;      /* its replica was not in sync when it was last asked */
-    uint8_t failures;   /* in a row; bounded */
-    uint8_t refusals;   /* for being busy; likewise */
-    uint64_t known_ms;  /* when it became a peer of this vnode */
-    uint64_t agreed_ms; /* the newest sync time that counted */
-    uint64_t taken_ms;  /* what it had accepted before this time is here */
-    uint64_t due_us;    /* of the next regular exchange */
-    uint64_t retry_us;  /* no exchange begins before this time */
+    bool declined;        /* its replica was not in sync when it was last asked */
+    uint8_t failures;     /* in a row; bounded */
+    uint8_t refusals;     /* for being busy; likewise */
+    uint64_t known_ms;    /* when it became a peer of this vnode */
+    uint64_t agreed_ms;   /* the newest sync time that counted */
+    uint64_t taken_ms;    /* what it had accepted before this time is here */
+    uint64_t compared_ms; /* the same, also if its replica was lost */
+    uint64_t due_us;      /* of the next regular exchange */
+    uint64_t retry_us;    /* no exchange begins before this time */
 };
 
 /* The replicas of the partition in one other data centre. */
@@ -31,6 +32,8 @@ struct remote_replicas {
 struct remote_vnode {
     uint64_t id;
     uint8_t standing;
+    bool has_intact_source; /* it has taken the data of a local peer that has lost nothing */
+    uint64_t lost_ms;       /* when it was found to be lost; 0: it is not */
     uint64_t caught_up_ms;
     struct remote_replicas in[REMOTE_SLOTS];
 };
@@ -61,7 +64,7 @@ unsigned remote_find_slot_of(const struct remote *r, const struct node_id *membe
 struct remote_peer *remote_find_peer(const struct remote *r, uint32_t partition, unsigned slot,
                                      const struct node_id *id);
 
-/* Does joining, draining or a gap wait for an exchange with this peer? Then the time that it has to cover; else 0. */
+/* Does joining, draining, a loss or a gap wait for an exchange with this peer? Then the time that it has to cover; else 0. */
 uint64_t remote_peer_needs_ms(const struct remote *r, uint32_t partition, unsigned slot,
                               const struct remote_peer *peer);
 

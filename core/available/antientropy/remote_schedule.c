@@ -182,12 +182,18 @@ static bool is_in_sync(const struct remote *r, uint32_t partition)
     return remote_keeps(r, partition) && r->vnodes[partition].standing == STANDING_WHOLE;
 }
 
+/* A stale replica first becomes incomplete. */
+static bool refills(const struct remote *r, uint32_t partition)
+{
+    return remote_is_lost(r, partition) && r->vnodes[partition].standing == STANDING_MISSING;
+}
+
 bool remote_may_begin(const struct remote *r, uint32_t partition)
 {
     if (r->view->remote_datacenters == 0)
         return false;
     if (remote_keeps(r, partition))
-        return is_in_sync(r, partition) || r->state == DATACENTER_JOINING;
+        return is_in_sync(r, partition) || refills(r, partition) || r->state == DATACENTER_JOINING;
     bool gives = r->state == DATACENTER_DRAINING;
 
     for (unsigned slot = 0; slot < REMOTE_SLOTS; slot++)
@@ -204,7 +210,8 @@ static const struct remote_peer *next_in(const struct remote *r, uint32_t partit
     bool behind = keeps && is_behind(r, partition, slot, now);
 
     if ((keeps && waits_for_primary(r, partition, slot, now)) ||
-        ((in_sync || r->state == DATACENTER_ACTIVE) && waits_for_hints(&r->slot[slot], now)))
+        ((in_sync || r->state == DATACENTER_ACTIVE) && !refills(r, partition) &&
+         waits_for_hints(&r->slot[slot], now)))
         return NULL;
     for (uint8_t i = 0; i < in->count; i++) {
         const struct remote_peer *peer = &in->peer[i];
@@ -246,10 +253,12 @@ int remote_admit(const struct remote *r, const struct node_id *peer, const struc
     ASSERT(open->partition < r->partitions);
     if (slot == REMOTE_SLOTS)
         return -ERR_DENIED;
+    if (refills(r, open->partition) && (open->flags & (EXCHANGE_WHOLE | EXCHANGE_SURPLUS)) == 0)
+        return 0;
     if (!is_in_sync(r, open->partition))
         return -ERR_NOTWHOLE;
     if ((open->flags & EXCHANGE_WHOLE) == 0)
-        return 0; /* it joins or drains */
+        return 0; /* it joins, drains or is lost */
     return waits_for_hints(&r->slot[slot], now) || waits_for_primary(r, open->partition, slot, now)
                ? -ERR_BUSY
                : 0;

@@ -268,6 +268,19 @@ static void play_fallback_gap(struct sim *s)
     s->repair_paused = false;
 }
 
+/* All replicas of a key in one data centre lose it, perhaps during a cut. */
+static void play_lost(struct sim *s)
+{
+    write_at(s, replica(s, 0, STRICT, 0), STRICT, false);
+    pass(s, 2 * s->repair_interval_us + SEC(2));
+    if (sim_percent(s, 50))
+        admin_isolate(s, 1, SEC(12));
+    for (unsigned place = 0; place < DC_REPLICAS; place++)
+        disk_forget(s, replica(s, 1, STRICT, place), STRICT);
+    s->calm = false;
+    keep_reading(s, 1, STRICT, SEC(20));
+}
+
 /* A write reaches a quorum through the second primary. The first one, which has missed it, coordinates an update. */
 static void play_relay(struct sim *s)
 {
@@ -350,6 +363,7 @@ static const struct scene {
      LAYOUT(2, DC_NONE, 1, DC_NONE, .initial_nodes = {3, 4})},
     {"gap", play_gap, NULL, PLAIN(.initial_nodes = {4, 3})},
     {"fallback-gap", play_fallback_gap, prepare_fallback, PLAIN(.initial_nodes = {4, 3})},
+    {"lost", play_lost, NULL, PLAIN(.initial_nodes = {3, 4})},
     {"removal", play_removal, NULL, LAYOUT(3, DC_NONE, DC_NONE, 2, .initial_nodes = {3, 3, 3})},
 };
 enum { SCENES = sizeof scenes / sizeof scenes[0] };

@@ -579,6 +579,81 @@ static void one_end_of_a_pair_begins_once_in_an_interval(void **state)
     }
 }
 
+/* ---- lost replicas ---- */
+
+/* The primaries of a data centre lose their disks, and are compared with each other. */
+static void lose(int dc)
+{
+    for (int node = dc * PER_DC; node < dc * PER_DC + 3; node++) {
+        nodes[node].vnode += 100;
+        set_standing(node, STANDING_MISSING);
+    }
+    for (int node = dc * PER_DC; node < dc * PER_DC + 3; node++) {
+        compare_with_dc(node, dc);
+        assert_int_equal(remote_judge_rebuilt(&nodes[node].remote, 0, false, now),
+                         STANDING_MISSING);
+    }
+    pass(1000);
+}
+
+static bool comes_in_sync(int node)
+{
+    return remote_judge_rebuilt(&nodes[node].remote, 0, false, now) == STANDING_WHOLE;
+}
+
+static void a_lost_replica_waits_for_the_reachable_replicas_of_one_other_data_centre(void **)
+{
+    dcs[C].state = DATACENTER_ACTIVE;
+    set_faulty(C, true);
+    all_learn();
+    lose(A);
+    assert_int_equal(next_of(A1), B1);
+    compare(A1, B1);
+    compare(A1, B2);
+    assert_false(comes_in_sync(A1));
+    fail_exchange(A1, B3, -ERR_NOTWHOLE);
+    assert_true(comes_in_sync(A1));
+    set_standing(A1, STANDING_WHOLE);
+    assert_false(remote_is_lost(&nodes[A1].remote, 0));
+    compare(A2, A1);
+    assert_false(comes_in_sync(A2));
+}
+
+static void a_lost_replica_waits_through_a_cut_but_not_for_a_removed_data_centre(void **)
+{
+    set_faulty(B, true);
+    all_learn();
+    lose(A);
+    assert_false(comes_in_sync(A1));
+    dcs[B].state = DATACENTER_LEFT;
+    learn(A1);
+    assert_true(comes_in_sync(A1));
+}
+
+static void replicas_that_are_lost_everywhere_come_in_sync_with_each_other(void **)
+{
+    lose(A);
+    set_standing(B1, STANDING_AWAY);
+    assert_int_equal(admit(B1, A1), -ERR_NOTWHOLE);
+    lose(B);
+    assert_int_equal(admit(B1, A1), 0);
+    compare(A1, B1);
+    compare(A1, B2);
+    assert_false(comes_in_sync(A1));
+    compare(A1, B3);
+    assert_true(comes_in_sync(A1));
+}
+
+static void an_intact_local_peer_or_a_watermark_spares_the_remote_comparison(void **)
+{
+    set_standing(A1, STANDING_MISSING);
+    compare(A1, A2);
+    assert_true(comes_in_sync(A1));
+    set_standing(A3, STANDING_AWAY);
+    assert_int_equal(remote_judge_rebuilt(&nodes[A3].remote, 0, true, now), STANDING_WHOLE);
+    assert_int_equal(remote_judge_rebuilt(&nodes[A3].remote, 0, false, now), STANDING_MISSING);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, begin, finish)
@@ -602,6 +677,10 @@ int main(void)
         TEST(the_hints_of_a_local_peer_go_first_for_a_limited_time),
         TEST(a_replica_that_is_not_in_sync_is_repaired_locally),
         TEST(one_end_of_a_pair_begins_once_in_an_interval),
+        TEST(a_lost_replica_waits_for_the_reachable_replicas_of_one_other_data_centre),
+        TEST(a_lost_replica_waits_through_a_cut_but_not_for_a_removed_data_centre),
+        TEST(replicas_that_are_lost_everywhere_come_in_sync_with_each_other),
+        TEST(an_intact_local_peer_or_a_watermark_spares_the_remote_comparison),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
