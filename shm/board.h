@@ -39,11 +39,12 @@ struct board_bell {
     _Atomic uint32_t asleep;
 } __attribute__((aligned(64)));
 
-/* Bits. Only the last one is ever cleared. */
+/* Bits. Only BOARD_USERS_CONFIRMED is ever cleared. */
 enum board_users {
-    BOARD_USERS_READ = 1,     /* the node's files were valid at its start */
-    BOARD_USERS_SETTLED = 2,  /* the node has caught up with the cluster, or has failed to */
-    BOARD_USERS_CONFIRMED = 4 /* it has caught up, and still reaches a majority of the voters */
+    BOARD_USERS_READ = 1,      /* the node's files were valid at its start */
+    BOARD_USERS_SETTLED = 2,   /* the node has caught up with the cluster, or has failed to */
+    BOARD_USERS_CONFIRMED = 4, /* it has caught up, and still reaches a majority of the voters */
+    BOARD_USERS_FETCHED = 8    /* it has caught up once, and the edits of its files are decided */
 };
 
 /* A node that starts asks the others whether the cluster is paused. */

@@ -1,10 +1,12 @@
 /* The sources of a worker's users, and the aclfile. Runs in workers. */
 #include "workers/acl/acl_store.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "store/fs/file.h"
 #include "workers/acl/acl_edit.h"
+#include "workers/acl/acl_user_impl.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -117,6 +119,57 @@ int acl_store_use_files(struct acl_store *s, const char *requirepass, char why[A
     return 0;
 }
 
+/* Without memory, the default user of the files applies as a whole. Replacing a user allocates nothing. */
+static void apply_demand(struct acl_store *s)
+{
+    if (s->demanded == NULL || acl_closed(s->acl))
+        return;
+    struct acl_user *u = acl_user_copy(s->acl->standard);
+
+    if (u != NULL) {
+        acl_user_reset_passwords(u);
+        u->on = s->demanded->on;
+        u->nopass = false;
+    }
+    for (uint32_t i = 0; u != NULL && i < s->demanded->password_count; i++) {
+        if (acl_user_add_password(u, s->demanded->passwords[i]) != NULL) {
+            acl_user_unref(u);
+            u = NULL;
+        }
+    }
+    int rc = acl_put(s->acl, u != NULL ? u : acl_user_ref(s->demanded));
+
+    ASSERT(rc == 0 && acl_closed(s->acl));
+}
+
+void acl_store_end_demand(struct acl_store *s)
+{
+    if (s->demanded == NULL)
+        return;
+    acl_user_unref(s->demanded);
+    s->demanded = NULL;
+    s->position = 0;
+}
+
+int acl_store_demand_login(struct acl_store *s, const char *requirepass)
+{
+    char why[ACL_WHY];
+    struct acl files = {};
+
+    if (s->conf.exposed || s->source == ACL_FROM_COPY)
+        return 0;
+    /* Worker 0 reports an error in the aclfile. That leaves the user of requirepass. */
+    int rc = read_files(&files, s->file, requirepass, false, NULL, why);
+
+    if (rc != -ERR_NOMEM) {
+        acl_store_end_demand(s);
+        s->demanded = acl_closed(&files) ? acl_user_ref(files.standard) : NULL;
+        apply_demand(s);
+    }
+    acl_close(&files);
+    return rc == -ERR_NOMEM ? rc : 0;
+}
+
 static void use_copy(struct acl_store *s)
 {
     char path[FILE_PATH], why[ACL_WHY];
@@ -146,6 +199,7 @@ bool acl_store_refresh(struct acl_store *s, uint64_t copy, bool is_member)
             return false;
         s->source = ACL_FROM_COPY;
         s->version = copy;
+        acl_store_end_demand(s);
         use_copy(s);
         return true;
     }
@@ -162,6 +216,7 @@ bool acl_store_refresh(struct acl_store *s, uint64_t copy, bool is_member)
     /* Without memory, the next turn continues. */
     if (acl_catalog_apply(s->acl, c, s->conf.exposed, &s->position) == 0)
         s->position = head;
+    apply_demand(s);
     return true;
 }
 
@@ -245,6 +300,7 @@ int acl_store_open(struct acl_store *s, struct acl *a, const struct acl_store_co
 void acl_store_close(struct acl_store *s)
 {
     aside_close(&s->saver);
+    acl_user_unref(s->demanded);
     buf_free(&s->users);
     buf_free(&s->text);
 }

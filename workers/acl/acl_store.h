@@ -4,6 +4,9 @@
  *   COPY     RING_USERS_FILE, from a cluster that this node waits to join
  *   CATALOG  the registers alone
  *
+ * The registers of a starting node may be from before the default user got its first password. So until the node has fetched the
+ * users, a default user without a password has the passwords of the files. It keeps its rights, which may have been withdrawn.
+ *
  * Used by workers; one thread. It blocks to read those files. ACL SAVE writes the aclfile by a thread, because that syncs. */
 #ifndef CLOCKWISE_WORKERS_ACL_STORE_H
 #define CLOCKWISE_WORKERS_ACL_STORE_H
@@ -27,8 +30,9 @@ struct acl_store {
     char file[CONF_PATH], dir[CONF_RUNTIME_PATH];
     struct acl *acl;
     enum acl_source { ACL_FROM_FILES, ACL_FROM_COPY, ACL_FROM_CATALOG } source;
-    uint64_t version;  /* COPY: its number; CATALOG: the start of the era */
-    uint64_t position; /* `acl` has the catalog's changes up to here */
+    uint64_t version;          /* COPY: its number; CATALOG: the start of the era */
+    uint64_t position;         /* `acl` has the catalog's changes up to here */
+    struct acl_user *demanded; /* the default user of the files, while its login is demanded */
     struct aside saver;
     uint64_t token;         /* of who waits for it */
     struct buf text, users; /* being saved */
@@ -45,6 +49,12 @@ void acl_store_close(struct acl_store *s);
 /* Follow the catalog and the copy, whose number is that of struct ring_view. A member of the cluster prefers its catalog. True if
  * the users may have changed. */
 bool acl_store_refresh(struct acl_store *s, uint64_t copy, bool is_member);
+
+/* Demand the default user's login as the files have it now. 0 or -ERR_NOMEM. */
+int acl_store_demand_login(struct acl_store *s, const char *requirepass);
+
+/* The node has fetched the users. Call acl_store_refresh() next. */
+void acl_store_end_demand(struct acl_store *s);
 
 /* With ACL_FROM_FILES: read them again. After an error, the users are as before. */
 int acl_store_use_files(struct acl_store *s, const char *requirepass, char why[ACL_WHY]);

@@ -188,6 +188,8 @@ static uint64_t follow_contact(struct catalog_host *h, uint64_t now_ms)
         enter_contact(h, CONTACT_UNCONFIRMED, now_ms);
     hub->has_tried |= before != CONTACT_UNCONFIRMED &&
                       (hub->contact == CONTACT_UNCONFIRMED || hub->contact == CONTACT_CONFIRMED);
+    if (hub->contact == CONTACT_CONFIRMED && !hub->reading_due && !hub->edit_in_flight)
+        atomic_fetch_or(&h->w->board->users, BOARD_USERS_FETCHED);
     if (hub->has_tried && !hub->edit_in_flight)
         atomic_fetch_or(&h->w->board->users, BOARD_USERS_SETTLED);
     if (hub->contact != before)

@@ -43,6 +43,21 @@ static int read_files(struct worker *w, bool at_start, char why[ACL_WHY])
     return rc != 0 ? rc : invalid;
 }
 
+static bool has_fetched(const struct worker *w)
+{
+    return atomic_load(&w->board->users) & BOARD_USERS_FETCHED;
+}
+
+static int demand_login(struct worker *w, char why[ACL_WHY])
+{
+    int rc =
+        has_fetched(w) ? 0 : acl_store_demand_login(w->acl_store, w->conf.security.requirepass);
+
+    if (rc != 0)
+        snprintf(why, ACL_WHY, "users: %s", err_text(rc));
+    return rc;
+}
+
 int worker_acl_open(struct worker *w, char why[ACL_WHY])
 {
     const struct acl_store_conf conf = {.file = w->conf.security.aclfile,
@@ -63,6 +78,7 @@ int worker_acl_open(struct worker *w, char why[ACL_WHY])
                             w->loop, why);
 
     w->clients->acl_store = w->acl_store;
+    rc = rc != 0 ? rc : demand_login(w, why);
     if (rc != 0 || w->index != 0)
         return rc;
     rc = read_files(w, true, why);
@@ -84,6 +100,8 @@ void worker_acl_turn(struct worker *w)
     bool is_member =
         engine_has_ring(&w->engine) && w->view.datacenters[0].state != DATACENTER_WAITING;
 
+    if (has_fetched(w))
+        acl_store_end_demand(w->acl_store);
     if (acl_store_refresh(w->acl_store, w->users_copy, is_member)) {
         w->clients->hooks.users_changed(w->clients);
         counter_add(&w->seg.body->counters, CTR_acl_generation, 1);
@@ -92,8 +110,13 @@ void worker_acl_turn(struct worker *w)
 
 bool worker_acl_is_settled(const struct worker *w)
 {
+    uint64_t flags = atomic_load(&w->board->users);
+
+    /* The flags may have changed since this worker's last turn. */
+    if (flags & BOARD_USERS_FETCHED && w->acl_store->demanded != NULL)
+        return false;
     return w->users_copy != RING_USERS_PENDING &&
-           (w->view.epoch == 0 || atomic_load(&w->board->users) & BOARD_USERS_SETTLED);
+           (w->view.epoch == 0 || flags & BOARD_USERS_SETTLED);
 }
 
 /* A node without a cluster's users goes by its files. */
@@ -104,6 +127,10 @@ int worker_acl_reload(struct worker *w, char why[ACL_WHY])
         w->acl_store->source == ACL_FROM_FILES &&
         catalog_register_usage(w->engine.scripts.catalog, CATALOG_FILE_USERS).registers == 0;
 
+    if (rc == 0 && !has_fetched(w)) {
+        rc = demand_login(w, why);
+        w->clients->hooks.users_changed(w->clients);
+    }
     if (rc == 0 && w->index == 0 && !catalog_host_defer_reload(w) && !uses_files) {
         snprintf(why, ACL_WHY,
                  "the edited users and passwords are not in force: this node has not joined, or "

@@ -1,0 +1,1 @@
+../lib/lib_node.py
