@@ -9,6 +9,7 @@
 #include "base/rand.h"
 #include "base/words.h"
 #include "conf/conf_redis.h"
+#include "conf/conf_secret.h"
 #include "conf/text.h"
 #include "conf/value.h"
 
@@ -340,7 +341,8 @@ int conf_flags_take(struct conf_flags *f, int *argc, char **argv, const struct o
         f->count++;
     }
     *argc = kept;
-    snprintf(f->random_secret, CONF_SECRET, "%016" PRIx64 "%016" PRIx64, rand_id(), rand_id());
+    snprintf(f->random_secret, CONF_SECRET, CONF_LONE_SECRET_PREFIX "%016" PRIx64 "%016" PRIx64,
+             rand_id(), rand_id());
     return 0;
 }
 

@@ -290,7 +290,7 @@ void member_try_bootstrap(struct membership *m)
     struct member_site *own = &m->ring.datacenter;
     struct seed_rows seeds;
 
-    if (m->ring.epoch != 0 || m->conf.join_only || !meet_seeds(m, &seeds))
+    if (m->ring.epoch != 0 || m->conf.join_only || m->split.checking || !meet_seeds(m, &seeds))
         return;
     enum bootstrap how = are_spread(&seeds) ? judge_remote_seeds(m, &seeds) : BOOTSTRAP_ALONE;
     const struct seed_rows dc_seeds = how == BOOTSTRAP_ALONE ? seeds : seeds_named(&seeds, label);

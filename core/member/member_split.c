@@ -9,7 +9,8 @@
 
 #include <string.h>
 
-#define CHECK_PROBE_TIMEOUTS 5 /* length of the start check */
+#define CHECK_PROBE_TIMEOUTS  5 /* length of the start check */
+#define AWAIT_PROBE_INTERVALS 2 /* the same without a ring */
 
 static bool is_at(const struct member *who, const struct member_endpoint *place)
 {
@@ -246,6 +247,32 @@ void member_split_begin_check(struct membership *m, bool stopped_before, uint64_
     m->split.check_began_us = now_us;
 }
 
+bool member_split_has_other_seed(const struct membership *m)
+{
+    for (uint32_t i = 0; i < m->conf.seed_count; i++)
+        if (!is_at(&m->row[0].m, &m->conf.seeds[i]))
+            return true;
+    return false;
+}
+
+void member_split_await_members(struct membership *m, uint64_t now_us)
+{
+    if (m->ring.epoch != 0 || member_split_has_other_seed(m))
+        return;
+    m->split.checking = true;
+    m->split.check_began_us = now_us;
+}
+
+/* A member that has been heard needs a moment to send its ring. */
+static void continue_waiting(struct membership *m, uint64_t now_us)
+{
+    uint64_t timeout_us = AWAIT_PROBE_INTERVALS * m->conf.probe_interval_us;
+
+    if (m->count > 1)
+        timeout_us += CHECK_PROBE_TIMEOUTS * m->conf.probe_timeout_us;
+    m->split.checking = m->ring.epoch == 0 && now_us < m->split.check_began_us + timeout_us;
+}
+
 static bool is_verified(const struct membership *m, const struct member_endpoint *seed)
 {
     const struct member_row *row = member_find_place(m, seed->address, seed->port);
@@ -324,7 +351,9 @@ static void join_seeds(struct membership *m, uint64_t now_us)
 
 void member_split_tick(struct membership *m, uint64_t now_us)
 {
-    if (m->split.checking)
+    if (m->split.checking && !node_id_is_among(m->ring.id, m->ring.count, &m->row[0].m.id))
+        continue_waiting(m, now_us);
+    else if (m->split.checking)
         continue_check(m, now_us);
     else if (m->conf.was_standalone && m->change != NULL && member_ring_is_standalone(&m->ring) &&
              !node_id_is_among(m->ring.id, m->ring.count, &m->row[0].m.id))

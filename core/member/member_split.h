@@ -19,7 +19,11 @@
  *   - A node that was stopped before needs an answer from every seed, because its data has fallen behind
  *     that of the survivor.
  *   - A standalone node that is not in its own seeds needs an answer from one seed. It would give way to
- *     any ring there, and the writes that it had acknowledged would be lost to the cluster. */
+ *     any ring there, and the writes that it had acknowledged would be lost to the cluster.
+ *
+ * A node without a ring and without other seeds bootstraps a cluster of its own. It may be a member that has lost its disk,
+ * and would then answer that its cluster's keys do not exist. The other members probe a missing one in every interval. So the
+ * start check of such a node listens for them first. */
 #ifndef CLOCKWISE_CORE_MEMBER_SPLIT_H
 #define CLOCKWISE_CORE_MEMBER_SPLIT_H
 
@@ -29,6 +33,12 @@
  * because of a conflict. Does nothing on a node outside a ring. m->split.checking is true until the check
  * has passed. If the node must stop, m->split.stop says why, and the host's refused() is called. */
 void member_split_begin_check(struct membership *m, bool stopped_before, uint64_t now_us);
+
+/* Do the seeds name a node other than this one? A seed whose name does not resolve counts as one. */
+bool member_split_has_other_seed(const struct membership *m);
+
+/* Begin the start check of a node that may have lost its disk. Does nothing if the node has a ring, or another seed. */
+void member_split_await_members(struct membership *m, uint64_t now_us);
 
 /* Conflict number `index` (below MEMBER_CONFLICTS), or NULL if there is none or it has ended. */
 const struct member_conflict *member_split_conflict(const struct membership *m, unsigned index,

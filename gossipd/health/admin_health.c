@@ -172,6 +172,20 @@ static void check_refusals(struct health *h)
             admin_finding_names(&names));
 }
 
+static void check_seeds(struct health *h)
+{
+    struct names names = {};
+
+    for (uint16_t i = 0; i < h->view.member_count; i++)
+        if (h->report[i] != nullptr && (h->report[i]->problems & REPORT_NO_SEEDS) != 0)
+            admin_finding_name(&names, h->view.members[i].name);
+    if (names.count > 0 && (h->members > 1 || h->view.remote_datacenters > 0))
+        admin_finding_add(h, HEALTH_OK, SAFE,
+                          "the seeds of %s name no other node. After the loss of its disk, such a "
+                          "member may start an empty cluster: add seeds, and reload",
+                          admin_finding_names(&names));
+}
+
 /* Nodes that run, but refuse every request until they are joined. Each is named, for the operator's
  * next command. */
 static void check_outsiders(const struct gossipd *g, struct health *h)
@@ -489,6 +503,7 @@ static void check_ring(struct gossipd *g, struct report_poll *poll, struct healt
     check_outsiders(g, h);
     admin_health_datacenters_check_waiting(&g->members, h);
     check_refusals(h);
+    check_seeds(h);
 }
 
 const struct health *admin_health_assess(struct gossipd *g, struct report_poll *poll)

@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "base/varint.h"
 #include "core/linearizable/group/group_place.h"
+#include "core/member/member_split.h"
 #include "core/protocol.h"
 #include "core/ring/pairing.h"
 #include "gossipd/health/admin_certificates.h"
@@ -210,6 +211,8 @@ static void make_report(struct gossipd *g, const struct ring_view *view,
         out->problems |= REPORT_LOST_DATA;
     if (sums[CTR_commands_refused_recently] != 0)
         out->problems |= REPORT_REFUSED;
+    if (!member_split_has_other_seed(&g->members))
+        out->problems |= REPORT_NO_SEEDS;
     if (sums[CTR_store_restoring] != 0)
         out->problems |= REPORT_RESTORING;
     const struct node_view *node = admin_report_node(g);

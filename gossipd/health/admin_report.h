@@ -34,6 +34,7 @@ enum report_problem {
     REPORT_RESTORING = 1 << 20,      /* it stores the marker key */
     REPORT_LOST_PAGES = 1 << 21,     /* of a large collection */
     REPORT_LOST_DATA = 1 << 28,      /* see data_loss_host.h; from PROTOCOL_MISSING_FILES on */
+    REPORT_NO_SEEDS = 1 << 29,       /* its seeds name no other node */
     REPORT_NEAR_MAP_SIZE = 1 << 24,  /* see REPORT_MAP_SIZE_PERCENT */
     REPORT_DISK_UNREADABLE = 1 << 16 /* a read hangs or has just failed */
 };

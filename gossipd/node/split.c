@@ -4,12 +4,14 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "conf/conf_secret.h"
 #include "core/member/member_split.h"
 #include "gossipd/node/gossipd.h"
 #include "store/fs/file.h"
 #include "store/fs/ring_file.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 static bool has_file(const struct gossipd *g, const char *name)
 {
@@ -25,6 +27,27 @@ void split_configure(struct gossipd *g)
     g->members.conf.join_only |= g->lost_ring && g->members.conf.seed_count <= 1;
 }
 
+/* The ring view of the last run may still be in the runtime directory. */
+static bool has_had_peers(const char *runtime_dir)
+{
+    struct ring_view *view = malloc(sizeof *view);
+    struct ring_seg seg = {};
+    bool has = view != NULL && ring_seg_attach(&seg, runtime_dir) == 0 &&
+               ring_seg_read(&seg, view) == 0 && ring_node_count(view) > 1;
+
+    clock_follow(0); /* a reader follows the view's clock, but gossipd judges the clock itself */
+    ring_seg_close(&seg);
+    free(view);
+    return has;
+}
+
+/* Other single nodes, such as test fixtures, start without a delay. */
+static bool may_be_wiped_member(const struct gossipd *g)
+{
+    return g->members.ring.epoch == 0 && (conf_secret_is_shared(g->conf.cluster.secret) ||
+                                          has_had_peers(g->conf.node.runtime_dir));
+}
+
 void split_begin(struct gossipd *g, bool first_start)
 {
     g->was_standalone = has_file(g, RING_FILE_STANDALONE);
@@ -34,6 +57,11 @@ void split_begin(struct gossipd *g, bool first_start)
     split_configure(g);
     if (first_start)
         member_split_begin_check(&g->members, g->stopped_before, clock_mono_us());
+    if (may_be_wiped_member(g))
+        member_split_await_members(&g->members, clock_mono_us());
+    if (g->members.split.checking && g->members.ring.epoch == 0)
+        log_notice("this node has no ring and no other seed, and may be a member that has lost its "
+                   "disk: it listens for the other members before it starts a cluster of its own");
     child_status(&g->child, "checking that the seeds run this node's ring");
 }
 

@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """Nodes that could serve as separate stores either form one cluster or stop. build/gossip-sim --split
 covers the start orders; these cases cover the files, the exit statuses and the messages."""
+import contextlib
 import os
 import shutil
+from pathlib import Path
 
-from lib import case, equal, eventually, finish
+from lib import Error, case, equal, eventually, finish
 from lib_node import make_nodes, stop_all, wipe_all
 
 db1, db2, db3, db4 = nodes = make_nodes(4)
@@ -49,6 +51,44 @@ def a_member_restarted_without_seeds_keeps_its_ring():
         node.stop()
         node.start(seeds).serves(3)
     share_writes("kept")
+
+
+@case
+def health_names_the_members_without_seeds():
+    eventually("the note", lambda: "note: the seeds of db1, db2 and db3 name no other node" in db2.cluster("status"))
+    for node in (db2, db3):
+        node.reload(SEEDS)
+    eventually("the note", lambda: "note: the seeds of db1 name no other node" in db2.cluster("status"))
+
+
+def wipe_db1_and_read(settings, keeps_runtime_dir):
+    """The other members start after db1. A long probe_interval makes db1 wait for that."""
+    equal(db2("SET", "wiped", "kept", "W", 3), "OK")
+    stop_all(founders)
+    db1.wipe()
+    if not keeps_runtime_dir:
+        shutil.rmtree(db1.run_dir, ignore_errors=True)
+    db1.configure(cluster=settings)
+    conf = Path(db1.conf)
+    conf.write_text(conf.read_text().replace("probe_interval = 200ms", "probe_interval = 20s"))
+    db1.launch()
+    eventually("db1 starts", lambda: "a member that has lost its disk" in db1.log() or " is up on " in db1.log())
+    assert " is up on " not in db1.log(), "db1 serves as a cluster of its own"
+    for node in (db2, db3):
+        node.start(SEEDS, cluster=settings)
+
+    def reads():
+        with contextlib.suppress(Error):
+            equal(db1("GET", "wiped"), b"kept")
+            return True
+    eventually("the key", reads)
+    db1.serves(3).stop()
+    db1.start(SEEDS, cluster=settings).serves(3)
+
+
+@case
+def a_wiped_member_without_seeds_waits_for_the_others():
+    wipe_db1_and_read("", keeps_runtime_dir=True)
 
 
 @case
@@ -126,6 +166,16 @@ def of_nodes_with_data_one_serves_and_the_others_stay_stopped():
     db2.stop()
     stops_without_serving(db1.start(SEEDS), "was stopped for one before")
     equal(db1.start().serves(1)("GET", "mine"), b"db1")
+
+
+@case
+def a_wiped_member_with_a_secret_waits_for_the_others_also_on_a_new_host():
+    wipe_all(nodes)
+    for node in founders:
+        node.start(SEEDS, cluster="secret = shared")
+    for node in founders:
+        node.serves(3)
+    wipe_db1_and_read("secret = shared", keeps_runtime_dir=False)
 
 
 finish()
