@@ -197,6 +197,7 @@ WATERMARK_ANY_RING 6 --scene ring : the watermark of node .* in partition .* omi
 WATERMARK_ANY_VIEW 6 --scene removal : the watermark of node .* moves although node .* lists other data centres
 JOINED_EMPTY 6 --scene join : at node .* \(request .*\) misses write
 JOINED_FROM_ONE 6 --scene join : at node .* \(request .*\) misses write
+REBUILT_FROM_NOTHING 6 --scene lost : at node .* \(request .*\) misses write
 DRAINED_BEFORE 6 --scene drain : the data centre of node .* leaves with write
 DRAINED_WITHOUT_FALLBACKS 6 --scene fallback : the data centre of node .* leaves with write
 REMOVED_RETURNS 6 --scene removal : node .* shows write .*, which was deleted and purged
