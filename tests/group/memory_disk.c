@@ -149,6 +149,11 @@ static int disk_entry_at(void *context, uint64_t index, struct raft_entry *out)
     return 0;
 }
 
+const struct raft_entry *memory_disk_entry(const struct memory_disk *d, uint64_t index)
+{
+    return entry_of(&d->live, index);
+}
+
 static struct snapshot *snapshot_of(struct memory_disk *d, const struct node_id *to)
 {
     for (size_t i = 0; i < SNAPSHOTS; i++)

@@ -84,6 +84,9 @@ struct memory_disk_facts {
 /* What the replica sees, or with `synced` what would survive any power cut. */
 void memory_disk_inspect(const struct memory_disk *d, bool synced, struct memory_disk_facts *out);
 
+/* An entry of the log that the replica sees. Unlike entry_at(), it meets no fault. */
+const struct raft_entry *memory_disk_entry(const struct memory_disk *d, uint64_t index);
+
 /* The number of applied rows whose key has this prefix. */
 size_t memory_disk_count_rows(const struct memory_disk *d, struct slice prefix);
 

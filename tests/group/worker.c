@@ -7,6 +7,7 @@
 #include "core/linearizable/data/data_change.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/group_fragment.h"
+#include "core/linearizable/group/group_impl.h"
 #include "core/linearizable/group/group_msg.h"
 #include "core/linearizable/group/group_pinned.h"
 #include "core/linearizable/group/group_place.h"
@@ -603,10 +604,41 @@ void worker_enter(struct worker *w)
                     world.now_ms + (uint64_t)(WALL_START_MS + w->node->skew_ms));
 }
 
+/* A leader replies when an entry is committed, and its era may end before any replica applies that entry. So the history must learn
+ * of the commit itself. A fragment counts only with the last one of its batch. */
+static void note_commits(const struct group_replica *r, const struct memory_disk *disk)
+{
+    uint64_t first = r->applied + 1;
+
+    for (uint64_t i = first; i <= raft_committed(r->raft); i++) {
+        const struct raft_entry *entry = memory_disk_entry(disk, i);
+
+        if (entry->kind != RAFT_ENTRY_CONFIG && group_fragment_of(entry) <= GROUP_FRAGMENT_FIRST)
+            first = i;
+        if (entry->kind != RAFT_ENTRY_DATA || group_fragment_continues(entry))
+            continue;
+        for (; first <= i; first++) {
+            struct raft_entry part = *memory_disk_entry(disk, first);
+
+            part.data = group_fragment_effects(&part);
+            if (part.kind == RAFT_ENTRY_DATA)
+                history_applied(&part, raft_era_number(raft_era(r->raft)));
+        }
+    }
+}
+
 static void turn(struct worker *w)
 {
     uint64_t due_ms = group_dispatch_turn(w->set);
 
+    if (world.profile.disaster && !world.fails_over) {
+        GROUP_FOR_KNOWN (g, w->set) {
+            const struct group_replica *r = &w->set->replicas[g.number];
+
+            if (r->lead != NULL && !r->damaged)
+                note_commits(r, w->node->replicas[g.number].disk);
+        }
+    }
     if (due_ms != UINT64_MAX)
         due_ms = due_ms > clock_offset_ms(w) ? due_ms - clock_offset_ms(w) : 0;
     w->spins = due_ms <= world.now_ms ? w->spins + 1 : 0;
