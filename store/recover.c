@@ -345,7 +345,7 @@ static const char *cut_reason(bool failed, bool same_boot)
 {
     return failed      ? "a write or sync failed"
            : same_boot ? "the shutdown was unclean and the runtime directory was cleared"
-                       : "the power was cut";
+                       : "the power was cut or the disk was detached";
 }
 
 int recover_journal(struct store *s, const char *dir, uint32_t worker, struct journal_replay *r)

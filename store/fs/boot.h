@@ -7,7 +7,7 @@
  * And whether writes were acknowledged before they were synced: how the node is configured when it starts again says
  * nothing of that.
  *
- * DATA_DIR/journal/<worker>/boot: lines of text, "clockwise-boot ID", "folder INODE BIRTH" (in nanoseconds),
+ * DATA_DIR/journal/<worker>/boot: lines of text, "clockwise-boot ID/MOUNT", "folder INODE BIRTH" (in nanoseconds),
  * "acknowledged synced" or "acknowledged early", and "guarded" if the worker keeps a token (journal_guard.h). Older files
  * lack the later lines, and older builds ignore them. */
 #ifndef CLOCKWISE_STORE_BOOT_H
@@ -21,8 +21,12 @@
  * start counts as another boot. */
 void boot_read_id(char out[BOOT_ID]);
 
-/* Was the journal in this folder last opened under this very boot? Blocks for a read. */
-bool boot_is_same(const char *journal_dir, const char *id);
+/* Extend a boot's id by the mount of this folder's file system. The result changes whenever that file system may have lost its
+ * page cache. An empty id stays empty. */
+void boot_add_mount(const char *dir, const char *id, char out[BOOT_ID]);
+
+/* Was the journal in this folder last opened under this very boot and mount? Blocks for a read. */
+bool boot_is_same(const char *journal_dir, const char *boot_id);
 
 /* Is this folder another one than that in which boot_note() was last called, and so a copy? Blocks for a
  * read. */
@@ -43,6 +47,6 @@ bool boot_was_guarded(const char *journal_dir);
 
 /* Note durably that the journal is open under this boot, in this folder, and whether writes will be acknowledged
  * early. Only after whatever a change of boot calls for is durable. Does nothing if that is what the file says. Blocks for syncs. -ERR_IO, -ERR_DISKFULL. */
-int boot_note(const char *journal_dir, const char *id, bool early, bool guarded);
+int boot_note(const char *journal_dir, const char *boot_id, bool early, bool guarded);
 
 #endif

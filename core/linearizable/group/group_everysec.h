@@ -4,8 +4,8 @@
  *      the same entry, whatever they have applied.
  *   2. A disk may report flagged entries as synced once they would survive a kill. It really syncs them within about a second.
  *      Votes, configurations and all other entries are really synced first, and no flush passes a real sync.
- *   3. Before that, the disk syncs a marker with the machine's boot. It removes the marker before the next data entry without
- *      the flag, and when it is closed. The marker is a write in order with the entries.
+ *   3. Before that, the disk syncs a marker with the machine's boot and the disk's mount. It removes the marker before the next data entry
+ *      without the flag, and when it is closed. The marker is a write in order with the entries.
  *   4. A replica that finds the marker of another boot may have lost acknowledged entries. It takes a new voter ID, and so
  *      cannot help to elect a leader that lacks them.
  *

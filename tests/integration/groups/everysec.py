@@ -2,6 +2,8 @@
 """Databases with durability everysec beside a durable one and database 0: kills, and power cuts of one to all nodes.
 
 A power cut kills a node, erases what its Raft logs have not synced, and changes its boot ID."""
+import ctypes
+import fcntl
 import glob
 import itertools
 import os
@@ -16,11 +18,13 @@ import uuid
 from collections.abc import Iterable
 from typing import Any
 
-from lib import BUILD, ROOT, Cluster, Essential, alive, case, equal, eventually, finish, kill_together
+from lib import BUILD, ROOT, Cluster, Essential, alive, case, equal, eventually, finish, kill_together, skip
 from lib_gray import HUNG_MS, Disks
+from lib_small_disks import CLONE_NEWNS
 
 DURABLE, CACHE, SHARDED = 1, 2, 3
 ALL_DISKS = 0
+EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH = 0x8004587d, 2
 OPTIONS = ["partitions=8", "databases=4", Essential("request_timeout=30s")]
 folder = tempfile.TemporaryDirectory()
 disks = Disks(folder.name)
@@ -32,6 +36,7 @@ class Machines:
         self.nodes = range(1, count + 1)
         self.cluster = Cluster(nodes=count, workers=1, options=OPTIONS)
         self.keys: dict[int, list[str]] = {database: [] for database in range(4)}
+        self.attempts = 0  # a split bootstraps its new shard one era later for each attempt that has failed
         for k in self.nodes:
             self.cluster.run("stop", k)
             self.reboot(k)
@@ -92,7 +97,8 @@ class Machines:
             equal(self.lost(database), [], f"lost keys of database {database}")
         for (database, era), k in itertools.product(eras.items(), self.nodes):
             eventually(f"database {database} is in era {era} on node {k}",
-                       lambda: {g["era"] for g in self.replicas(k, database)} == {era})
+                       lambda: {g["era"] - self.attempts * (g.get("shard", 0) > 0)
+                                for g in self.replicas(k, database)} == {era})
 
     def skip_syncs(self, database: int) -> None:
         """Afterwards every replica acknowledges early, and has synced all keys so far."""
@@ -149,6 +155,8 @@ def only_the_chosen_databases_skip_syncs_and_a_kill_loses_nothing() -> None:
     three.set(CACHE, "everysec")
     three.set(SHARDED, "everysec")
     three.cluster.shard(SHARDED, 2)
+    three.settle()
+    three.attempts = max(g["era"] for k in three.nodes for g in three.replicas(k, SHARDED)) - 1
     for database in (CACHE, SHARDED):
         equal(three.cluster.retry(2, database, "CW.DATABASE", "INFO")[-2:], [b"durability", b"everysec"])
     equal(three.cluster.retry(1, CACHE, "CONFIG", "GET", "durability"), [b"durability", b"always"])
@@ -261,6 +269,62 @@ def a_single_node_and_its_copy_return_too_and_a_clean_stop_needs_no_era() -> Non
     shutil.copytree(f"{data}.original", data)
     one.start([1])
     one.expect({CACHE: 3}, CACHE)
+    one.cluster.destroy()
+
+
+def mount(*words: str) -> bool:
+    return subprocess.run(["mount", *words], capture_output=True).returncode == 0
+
+
+def detach_by_force(path: str) -> None:
+    """The file system drops what it has not written."""
+    fd = os.open(path, os.O_RDONLY)
+    fcntl.ioctl(fd, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
+    os.close(fd)
+    subprocess.run(["umount", path], check=True)
+
+
+@case
+def a_detached_volume_counts_as_a_power_cut_but_a_new_bind_mount_does_not() -> None:
+    one, image, volume = Machines(1), f"{folder.name}/image", f"{folder.name}/volume"
+    data = one.cluster.data_dir(1)
+    one.cluster.run("stop", 1)
+    os.mkdir(volume)
+    if not (ctypes.CDLL(None).unshare(CLONE_NEWNS) == 0 and mount("--make-rprivate", "/") and shutil.which("mkfs.ext4")
+            and subprocess.run(["mkfs.ext4", "-q", image, "1G"], capture_output=True).returncode == 0
+            and mount("-o", "loop", image, volume)):
+        return skip("a detached volume", "it takes root, mkfs.ext4 and a loop device")
+    shutil.copytree(data, f"{volume}/data")
+
+    def start_container() -> None:
+        assert mount("--bind", f"{volume}/data", data)
+        one.start([1])
+
+    def kill_container() -> None:
+        one.kill([1])
+        subprocess.run(["umount", data], check=True)
+    start_container()
+    one.set(CACHE, "everysec")
+    one.skip_syncs(CACHE)
+    era = one.replicas(1, CACHE)[0]["era"]
+    write_without_syncs(one, CACHE)
+    kill_container()
+    disks.heal(ALL_DISKS)
+    start_container()
+    one.expect({CACHE: era}, CACHE)
+
+    one.skip_syncs(CACHE)
+    write_without_syncs(one, CACHE)
+    revision = one.cluster.retry(1, CACHE, "CW.REVISION")
+    kill_container()
+    detach_by_force(volume)
+    disks.heal(ALL_DISKS)
+    assert mount("-o", "loop", image, volume)
+    start_container()
+    assert one.cluster.retry(1, CACHE, "CW.REVISION") > revision
+    assert "so the newest records may be lost; its vnodes take new ids" in one.cluster.log(1)
+    kill_container()
+    subprocess.run(["umount", volume], check=True)
 
 
 finish()

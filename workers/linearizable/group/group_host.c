@@ -641,9 +641,10 @@ static uint64_t coordinator_budget(const struct worker *w)
 static int open_store(struct group_host *h)
 {
     const struct conf *c = &h->w->conf;
-    char boot[BOOT_ID];
+    char kernel[BOOT_ID], boot[BOOT_ID];
 
-    boot_read_id(boot);
+    boot_read_id(kernel);
+    boot_add_mount(c->node.data_dir, kernel, boot);
     const struct group_store_conf conf = {
         .data_dir = c->node.data_dir,
         .runtime_dir = c->node.runtime_dir,
