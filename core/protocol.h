@@ -56,6 +56,8 @@
 #define PROTOCOL_LARGE_OUTCOMES 11
 /* The first version in which a leader's successor learns whether it has published all its messages. */
 #define PROTOCOL_EMITTED_MESSAGES 11
+/* The first version in which a deletion row names the keys that were deleted last. */
+#define PROTOCOL_NAMED_DELETIONS 11
 
 struct protocol_range {
     uint8_t oldest, newest;

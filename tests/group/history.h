@@ -101,7 +101,7 @@ struct model_key {
 struct model_slot {
     uint32_t last_op; /* that has taken effect */
     uint8_t watched_key;
-    bool watch_intact, watch_existed, spare;
+    bool watch_intact, watch_existed, watch_flushed;
 };
 
 struct model {
@@ -119,6 +119,8 @@ bool model_run(struct model *m, const struct execution *e, uint32_t slot, uint32
                bool knows_watch);
 
 bool model_equal(const struct model *a, const struct model *b);
+/* Does the run speak PROTOCOL_NAMED_DELETIONS? The last release takes a delete for one of any key in its deletion row. */
+bool model_names_deletions(void);
 
 /* The arguments of a command; valid until the next call. */
 uint32_t model_arguments(const struct command *c, struct slice argv[6]);

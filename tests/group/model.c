@@ -3,6 +3,8 @@
 #include "tests/group/history.h"
 
 #include "base/check.h"
+#include "core/protocol.h"
+#include "tests/group/world.h"
 
 #include <stdio.h>
 
@@ -183,6 +185,8 @@ static bool run_command(struct model *m, const struct execution *e, const struct
     case COMMAND_FLUSHDB:
         for (uint32_t k = 0; k < KEYS; k++)
             change(m, k, none);
+        for (struct model_slot *s = m->slots; s < m->slots + OPEN_SLOTS; s++)
+            s->watch_flushed |= s->watch_intact && !s->watch_existed;
         return expect(reply, ok);
     default:
         UNREACHABLE();
@@ -205,15 +209,17 @@ bool model_run(struct model *m, const struct execution *e, uint32_t slot, uint32
     if (op->kind == DATA_REQUEST_WATCH) {
         s->watched_key = op->watched_key;
         s->watch_intact = true;
+        s->watch_flushed = false;
         s->watch_existed = m->keys[op->watched_key].value.len > 0;
         return reply.len == 1 + DATA_WATCH_BYTES &&
                reply.data[DATA_WATCH_BYTES] == s->watch_existed;
     }
     if (op->watch != NULL)
         *s = (struct model_slot){.last_op = op->number};
-    /* core/linearizable/data/data.h lets the watch of an absent key fail without a change of that key. */
+    /* core/linearizable/data/data.h lets the watch of an absent key fail at another leader after a FLUSHDB. */
     if (aborted(e))
-        return !knows_watch || !watch.watch_intact || !watch.watch_existed;
+        return !knows_watch || !watch.watch_intact || watch.watch_flushed ||
+               (!watch.watch_existed && !model_names_deletions());
     if (op->watch != NULL && knows_watch && !watch.watch_intact)
         return false;
     if (fails(op))
@@ -224,6 +230,11 @@ bool model_run(struct model *m, const struct execution *e, uint32_t slot, uint32
         if (!run_command(m, e, &op->commands[i], &reply))
             return false;
     return reply.len == 0;
+}
+
+bool model_names_deletions(void)
+{
+    return world.protocol == 0 || world.protocol >= PROTOCOL_NAMED_DELETIONS;
 }
 
 bool model_equal(const struct model *a, const struct model *b)

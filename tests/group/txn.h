@@ -134,6 +134,7 @@ struct txn_key {
 
 struct txn_model {
     struct txn_key keys[TXN_KEYS];
+    const struct txn_point *flusher; /* the last */
     uint64_t has_script;
 };
 

@@ -1,5 +1,6 @@
 /* What one Redis server does with the commands of txn.h. The model consumes a reply instead of producing one, because
  * the order of a set's members and the moment of an expiry are open. */
+#include "tests/group/history.h"
 #include "tests/group/txn.h"
 
 #include "base/check.h"
@@ -373,6 +374,7 @@ static void run_write(struct run *r, const struct txn_command *c)
         expire(r->model, overdue(r->model, r->point)); /* it may be no change of these */
         for (uint32_t i = 0; i < TXN_KEYS; i++)
             erase(r, &r->model->keys[i]);
+        r->model->flusher = r->point;
         break;
     case TXN_DO_SCRIPT_LOAD:
     case TXN_DO_SCRIPT_FLUSH:
@@ -390,11 +392,11 @@ static void run_write(struct run *r, const struct txn_command *c)
 
 /* Transactions. */
 
-/* Had a client been told of the key's last change by this tick? */
-static bool is_settled(const struct txn_key *k, uint32_t tick)
+/* Had a client been told of this change by this tick? */
+static bool is_settled(const struct txn_point *changer, uint32_t tick)
 {
-    return k->changer == NULL ||
-           (k->changer->txn->outcome == TXN_ANSWERED && k->changer->txn->replied < tick);
+    return changer == NULL ||
+           (changer->txn->outcome == TXN_ANSWERED && changer->txn->replied < tick);
 }
 
 /* An iteration returns every key that exists throughout, and none that is absent throughout. */
@@ -403,13 +405,14 @@ static bool explains_scan(const struct txn_model *m, const struct txn_point *p)
     uint32_t wrong = (existing(m) ^ p->txn->keys) & ~overdue(m, p);
 
     for (uint32_t k = 0; k < TXN_KEYS; k++)
-        if (wrong >> k & 1 && !m->keys[k].expired && is_settled(&m->keys[k], p->txn->submitted))
+        if (wrong >> k & 1 && !m->keys[k].expired &&
+            is_settled(m->keys[k].changer, p->txn->submitted))
             return false;
     return true;
 }
 
-/* A change after the WATCH must abort. So may one that races it, an expiry, or the deletion of a key that shares a row
- * with an absent one. */
+/* A change after the WATCH must abort. So may one that races it, or an expiry. At another leader, so may a FLUSHDB
+ * while the key is absent. */
 static bool explains_watch(const struct txn_model *m, const struct txn *watch, bool aborted)
 {
     bool must = false, may = false;
@@ -420,7 +423,9 @@ static bool explains_watch(const struct txn_model *m, const struct txn *watch, b
         if (!(watch->keys >> i & 1))
             continue;
         must |= k->changer != NULL && k->changer->tick > watch->replied;
-        may |= k->count == 0 || k->expiry_ms != 0 || !is_settled(k, watch->submitted);
+        may |= k->expired || k->expiry_ms != 0 || !is_settled(k->changer, watch->submitted);
+        may |= k->count == 0 &&
+               (!is_settled(m->flusher, watch->submitted) || !model_names_deletions());
     }
     return aborted ? may : !must;
 }

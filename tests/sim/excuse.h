@@ -34,7 +34,6 @@
     X(NO_PAGES, "blocking reads", "fewer than R replicas could store the pages")                   \
     X(RESUMING_WAITER, "turns of waiters", "skipped while they resumed after a lost message")      \
     X(LOCK_QUEUE, "waits for READONLY clients", "long, while other requests got replies")          \
-    X(DELETION_ROW, "watches across a split", "broken by another key of their deletion row")       \
     X(GROUP_FAILURE, "requests to groups", "they failed during faults")
 
 enum excuse {

@@ -322,10 +322,11 @@ struct data_watch data_watch_start(struct data_txn *txn, struct slice key);
 
 /* May EXEC run? Call it in EXEC's transaction, before the queued commands. It returns false if the
  * key was written, deleted, expired or flushed since data_watch_start(), in a new era, and after a
- * failure. It never misses a change. For a key that was absent both times, it also returns false
+ * failure. It never misses a change. For a key that was absent both times, it may also return false
+ * if the leader does not remember the WATCH (data_watch.h), and since then
  *
- *   - if another key of the same slot (1 in DATA_SLOTS) was deleted, expired or evicted, or
- *   - if any key changed and a FLUSHDB followed, or its eviction over DATA_SLOTS revisions later. */
+ *   - more than DATA_WATCH_NAMED keys of the same slot (1 in DATA_SLOTS) were deleted, expired or evicted, or
+ *   - any key changed and a FLUSHDB followed, or its eviction over DATA_SLOTS revisions later. */
 bool data_watch_holds(struct data_txn *txn, struct slice key, struct data_watch watch);
 
 /* Start a new era, after force-recover or a restore. Later revisions exceed all revisions of

@@ -1,4 +1,4 @@
-/* Looks up, saves and deletes user keys, and checks WATCH. Pure. */
+/* Looks up, saves and deletes user keys. Pure. */
 #include "core/linearizable/data/data_key.h"
 
 #include "base/check.h"
@@ -13,6 +13,7 @@
 #include "core/linearizable/data/data_lender.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_split.h"
+#include "core/linearizable/data/data_watch.h"
 #include "core/planted.h"
 
 #define TOO_LARGE DATA_OOM " This key alone would exceed it; nothing was changed"
@@ -344,6 +345,8 @@ void data_key_save(struct data_txn *txn, struct data_key *key)
     data_lease_move_key(txn, key->id, key->name.len, key->indexed_lease, key->head.lease);
     data_change_saved(txn, key);
     data_key_track(txn, DATA_CHANGED, key->name);
+    if (!key->stored || txn->keeps_expired)
+        data_watch_note_creation(txn, key->name);
     if (!key->stored && !txn->installs)
         data_key_notify(txn, 'n', "new", key->name);
     txn->state.keys += !key->stored;
@@ -368,24 +371,6 @@ void data_key_discard_generation(struct data_txn *txn, const struct data_head *h
         put_garbage(txn, head);
 }
 
-/* A WATCH of an absent key must notice that the key was created and removed again. Only a WATCH from before the key's
- * last write is concerned. If that is long ago, a cache breaks all of those, and saves a row. */
-static void note_deletion(struct data_txn *txn, struct hash128 id, const struct data_head *head,
-                          bool evicts)
-{
-    uint64_t revision = data_txn_revision(txn);
-    uint8_t bytes[VARINT_MAX];
-    struct data_row_key row_key;
-
-    if (evicts && head->revision + DATA_SLOTS < revision) {
-        txn->state.flushed_revision = max_u64(txn->state.flushed_revision, head->revision);
-        return;
-    }
-    struct slice value = slice_of(bytes, (size_t)(varint_store(bytes, revision) - bytes));
-
-    data_txn_put(txn, data_row_deletion(&row_key, id), &value, 1);
-}
-
 static void delete_head(struct data_txn *txn, struct hash128 id, const struct data_head *head,
                         struct slice name, enum data_op op)
 {
@@ -399,7 +384,7 @@ static void delete_head(struct data_txn *txn, struct hash128 id, const struct da
         (op != DATA_OP_EVICTED || !COORD_BUG(GROUP_EVICTION_NOT_RECORDED)))
         data_change_begin_named(txn, id, name, op);
     data_txn_delete(txn, data_row_head(&row_key, txn->state.epoch, id));
-    note_deletion(txn, id, head, op == DATA_OP_EVICTED);
+    data_watch_note_deletion(txn, id, head, op == DATA_OP_EVICTED);
     unindex(txn, id, head);
     data_lease_move_key(txn, id, name.len, head->lease, 0);
     data_key_discard_generation(txn, head);
@@ -527,63 +512,4 @@ const char *data_key_type_name(enum data_type type)
 
     ASSERT((unsigned)type < DATA_TYPES);
     return names[type];
-}
-
-uint64_t data_key_absent_since(struct data_txn *txn, const struct data_key *key)
-{
-    struct data_row_key row_key;
-    struct slice value;
-    uint64_t deleted = 0; /* the last revision that deleted a key of this one's slot */
-
-    if (txn->keyspace->remote != NULL)
-        return txn->keyspace->remote->version(txn, key->name).absent_since;
-    data_txn_depend(txn, DATA_DEPENDS_ON_LOG);
-    if (data_txn_get(txn, data_row_deletion(&row_key, key->id), &value) &&
-        (value.len == 0 ||
-         varint_load(value.data, value.data + value.len, &deleted) != value.data + value.len))
-        data_txn_fail(txn, -ERR_CORRUPT);
-    return max_u64(txn->state.flushed_revision, deleted);
-}
-
-/* After a lookup of the key: the revision of its shard. */
-static uint64_t shard_revision(struct data_txn *txn, struct slice name)
-{
-    const struct data_remote *remote = txn->keyspace->remote;
-
-    return remote != NULL ? remote->version(txn, name).revision : txn->state.revision;
-}
-
-struct data_watch data_watch_start(struct data_txn *txn, struct slice name)
-{
-    struct data_key key;
-
-    data_txn_start_command(txn);
-    /* The lookup comes first: deleting a key that had already expired must not break the watch. */
-    bool existed = data_key_lookup(txn, name, &key);
-    uint64_t revision = shard_revision(txn, name);
-
-    /* After a failover, other writes take the revisions that were not committed. The key's own revision depends on no other key. */
-    if (existed && txn->keyspace->remote == NULL)
-        revision = max_u64(key.head.revision, revision >> DATA_COUNTER_BITS << DATA_COUNTER_BITS);
-    else if (!COORD_BUG(GROUP_READ_IGNORES_REVISION))
-        data_txn_depend(txn, DATA_DEPENDS_ON_LOG);
-    return (struct data_watch){.revision = revision, .existed = existed};
-}
-
-bool data_watch_holds(struct data_txn *txn, struct slice name, struct data_watch watch)
-{
-    struct data_key key;
-
-    data_txn_start_command(txn);
-    bool exists = data_key_lookup(txn, name, &key);
-    uint64_t revision = shard_revision(txn, name);
-
-    if (watch.revision > revision ||
-        watch.revision >> DATA_COUNTER_BITS != revision >> DATA_COUNTER_BITS)
-        return false;
-    /* An expired field raises the revision only when it is deleted. The keys of a sorted import have a revision from before they appear. */
-    if (exists)
-        return watch.existed && key.head.revision <= watch.revision && !key.head.has_expired_fields;
-    /* The key may have been created after WATCH and then deleted or flushed. */
-    return !watch.existed && data_key_absent_since(txn, &key) <= watch.revision && txn->error == 0;
 }

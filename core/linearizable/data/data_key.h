@@ -74,9 +74,6 @@ bool data_key_read(struct data_txn *txn, struct slice name, struct data_key *key
 bool data_key_lookup_summary(struct data_txn *txn, struct slice name, struct data_key *key);
 bool data_key_read_summary(struct data_txn *txn, struct slice name, struct data_key *key);
 
-/* After a lookup has found the key absent: it has not existed after this revision. */
-uint64_t data_key_absent_since(struct data_txn *txn, const struct data_key *key);
-
 /* Read the head row of `id`, and pass it to data_key_decode(). False also if there is none. */
 bool data_key_read_head(struct data_txn *txn, struct hash128 id, struct data_head *head,
                         struct slice *name);

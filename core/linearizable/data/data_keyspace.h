@@ -155,6 +155,7 @@ struct data_leader {
     struct data_uses **uses; /* with `follows`: where to collect the keys that are read, or NULL */
 
     struct data_evictor *evictor; /* NULL at first; the host calls data_evict_close() at the end */
+    struct data_watched *watched; /* see struct data_keyspace */
     struct rank_slots *slots;     /* NULL at first; the host frees it at the end */
     /* Set with `slots`. It stores the changed nodes among them (data.h), and returns 0 or the keyspace's error. */
     int (*store_slots)(const struct data_keyspace *keyspace);
@@ -237,6 +238,13 @@ struct data_keyspace {
 
     /* The database may get durability everysec. That needs PROTOCOL_EVERYSEC. */
     bool allows_everysec;
+
+    /* Deletion rows name their keys. That needs PROTOCOL_NAMED_DELETIONS. */
+    bool names_deletions;
+
+    /* Where a leader remembers the absent keys that clients watch (data_watch.h). It is NULL at the start of a term, and the host frees it
+     * at the end. A host that lets others write its rows passes NULL. */
+    struct data_watched **watched;
 
     /* A monotonic clock above 0 that stands still while the transaction is suspended, for data_timing.h. May be NULL. */
     uint64_t (*execution_ns)(void);

@@ -166,7 +166,8 @@ static struct data_txn *begin_dry_run(struct dry_run *run, struct data_txn *pare
                                          .pause = dry_pause,
                                          .pause_work = PAUSE_WORK,
                                          .allows_probes = true,
-                                         .packs = real->packs},
+                                         .packs = real->packs,
+                                         .names_deletions = real->names_deletions},
                             .settings = data_txn_settings(parent)};
     run->settings.request_memory = DATA_PROBE_WORK;
     if (real->leader != NULL) {

@@ -5,7 +5,7 @@
  *
  *   row        key (bytes)                                   value
  *   state      0x01                                          see below
- *   deletion   0x02 slot(2)                                  revision
+ *   deletion   0x02 slot(2)                                  see below
  *   head       0x03 epoch(8) 0x01 id(16)                     see below
  *   expiry     0x03 epoch(8) 0x02 expiry_ms(8) id(16)        empty
  *   element    0x03 epoch(8) 0x03 generation(8) suffix       depends on the type
@@ -83,8 +83,12 @@
  * and data_reclaim_step() deletes them.
  *
  * DELETION. A fixed table of DATA_SLOTS rows for WATCH. A key's slot is the low half of its id modulo
- * DATA_SLOTS. The row holds the last revision that deleted or expired a key of that slot. A missing
- * row means 0. */
+ * DATA_SLOTS. A row names the last DATA_WATCH_NAMED keys of its slot that were deleted or have expired.
+ *
+ *   The last revision that has deleted any other key of the slot. Then, for each named key from the oldest on, the low
+ *   4 bytes of its id's high half (little-endian), and the revision of its deletion minus the previous revision in the row.
+ *
+ * A missing row means 0. Before PROTOCOL_NAMED_DELETIONS, a row names no key. */
 #ifndef CLOCKWISE_CORE_DATA_DATA_ROW_H
 #define CLOCKWISE_CORE_DATA_DATA_ROW_H
 

@@ -10,6 +10,7 @@
 #include "core/linearizable/data/data_pin.h"
 #include "core/linearizable/data/data_probe.h"
 #include "core/linearizable/data/data_wait.h"
+#include "core/linearizable/data/data_watch.h"
 #include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_merge.h"
 #include "core/planted.h"
@@ -54,8 +55,10 @@ static void flush(struct install *in, bool erases_changes, struct slice seed)
         malformed(in);
         return;
     }
-    if (erases_changes)
+    if (erases_changes) {
         data_txn_revision(txn);
+        data_watch_forget_all(txn);
+    }
     txn->changes.out = in->records;
     data_key_flush(txn);
     txn->changes.out = NULL;
@@ -312,11 +315,15 @@ static void probe_keys(struct data_txn *txn, struct slice changes)
     struct slice name;
 
     data_txn_omit_values(txn, true);
-    while (data_probe_is_allowed(txn) && data_effects_next(&changes, &change) == 0)
-        if (changes_key(&change, &name, &head))
-            data_probe_get(txn,
-                           data_row_head(&key, txn->state.epoch, data_row_id(&txn->state, name)),
-                           &(struct slice){0});
+    while (data_probe_is_allowed(txn) && data_effects_next(&changes, &change) == 0) {
+        if (!changes_key(&change, &name, &head))
+            continue;
+        struct hash128 id = data_row_id(&txn->state, name);
+
+        data_probe_get(txn, data_row_head(&key, txn->state.epoch, id), &(struct slice){0});
+        if (head.type == DATA_NONE)
+            data_probe_get(txn, data_row_deletion(&key, id), &(struct slice){0});
+    }
     data_txn_omit_values(txn, false);
 }
 

@@ -9,7 +9,7 @@
 #define NODE_BYTES (sizeof(struct shard_row) + 64)
 
 /* What a transaction itself counts. It is a constant, so that a changed field does not change the simulator's seeds. */
-#define TXN_BYTES 2688
+#define TXN_BYTES 2816
 
 static_assert(sizeof(struct shard_txn) <= TXN_BYTES, "the budget covers a transaction");
 

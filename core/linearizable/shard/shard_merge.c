@@ -3,6 +3,7 @@
 
 #include "core/linearizable/data/data_count.h"
 #include "core/linearizable/data/data_key.h"
+#include "core/linearizable/data/data_watch.h"
 #include "core/linearizable/shard/shard_history.h"
 #include "core/linearizable/shard/shard_impl.h"
 
@@ -471,6 +472,7 @@ static void open_shard(struct data_txn *txn, const struct shard_merged *m)
 
     state->revision = group_max(state->revision, m->revision);
     state->changes_floor = state->flushed_revision = state->revision;
+    data_watch_forget_all(txn);
     state->restore_eras = era_of(state->revision);
     split.bootstrap_eras = m->bootstrap_eras;
     data_split_save(txn, &split);

@@ -5,6 +5,7 @@
 #include "core/linearizable/data/data_scan.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_wait.h"
+#include "core/linearizable/data/data_watch.h"
 #include "core/linearizable/shard/shard_participant.h"
 #include "core/linearizable/shard/shard_stage.h"
 
@@ -25,7 +26,7 @@ static void add_head(const struct shard_call *c, struct slice name)
 
     if (!data_key_lookup(c->txn, name, &key)) {
         shard_answer_number(
-            c->reply, c->step.flags & SHARD_WATCHES ? data_key_absent_since(c->txn, &key) : 0);
+            c->reply, c->step.flags & SHARD_WATCHES ? data_watch_absent_since(c->txn, &key) : 0);
         shard_answer_number(c->reply, 0);
         return;
     }

@@ -20,6 +20,7 @@
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_shard.h"
 #include "core/linearizable/data/data_stage.h"
+#include "core/linearizable/data/data_watch.h"
 #include "core/linearizable/stream/stream.h"
 #include "core/planted.h"
 
@@ -675,10 +676,12 @@ static void commit(struct data_txn *txn, struct restore *r, const int64_t n[4],
     if (txn->error != 0)
         return;
     r->committed = open_and_check(txn, r);
-    if (r->committed)
+    if (r->committed) {
         data_key_track(txn, DATA_FLUSHED, slice_str(""));
-    else
+        data_watch_forget_all(txn);
+    } else {
         txn->state = loading;
+    }
     resp_integer(reply, r->committed ? (int64_t)txn->state.revision : 0);
 }
 

@@ -1,6 +1,7 @@
 /* Splits in a healthy cluster, with races that chance seldom brings about, or outcomes that no history shows. */
+#include "core/linearizable/data/data_shard.h"
+#include "tests/group/history.h"
 #include "tests/group/sharded.h"
-#include "tests/sim/excuse.h"
 
 #include <stdio.h>
 
@@ -101,26 +102,24 @@ static void write_to(uint32_t key)
     run_on(key < TXN_STRINGS ? TXN_DO_RPUSH : TXN_DO_SET, key);
 }
 
-static uint64_t deletion_row_of(struct slice name)
+/* Create and delete a key that has the shard and the deletion row of a watched one. */
+static void delete_neighbour(uint32_t key)
 {
     struct data_state state =
         split_rows_state(wishes[world.group_count].nodes[0], world.group_count);
+    struct slice watched = txn_key_name(key);
+    uint64_t row = data_row_id(&state, watched).low % DATA_SLOTS;
+    uint32_t shard = data_shard_of_key(watched, world.shard_bits);
+    char name[32];
 
-    return data_row_id(&state, name).low % DATA_SLOTS;
-}
-
-/* The deletion of one key breaks the WATCH of an absent one in the same row of the deletion table. The waiters delete
- * their lists too. */
-static bool shares_deletion_row(uint32_t key)
-{
-    uint32_t last = (1u << world.shard_bits) - 1;
-    uint64_t row = deletion_row_of(txn_key_name(key));
-
-    for (uint32_t k = 0; k < TXN_KEYS; k++)
-        if (k != key && deletion_row_of(txn_key_name(k)) == row)
-            return true;
-    return deletion_row_of(slice_str(direct_key(last, 0))) == row ||
-           deletion_row_of(slice_str(direct_key(last - 1, 1))) == row;
+    for (uint32_t i = 0;; i++) {
+        snprintf(name, sizeof name, "y%u", i);
+        if (data_row_id(&state, slice_str(name)).low % DATA_SLOTS == row &&
+            data_shard_of_key(slice_str(name), world.shard_bits) == shard)
+            break;
+    }
+    direct_request(GROUP_WRITE, "SET", name, "x");
+    direct_request(GROUP_WRITE, "DEL", name, "");
 }
 
 static void check_watch(const struct txn *watch, uint32_t key, bool changed)
@@ -131,9 +130,8 @@ static void check_watch(const struct txn *watch, uint32_t key, bool changed)
                       .count = 1,
                       .commands = {{TXN_DO_EXISTS, (uint8_t)key, (uint8_t)key, 0, 0}}});
     bool failed = slice_equal(exec->reply, slice_str("*-1\r\n"));
-    bool excused = excuse_if(EXCUSE_DELETION_ROW, failed && !changed && shares_deletion_row(key));
 
-    if (failed != changed && !excused)
+    if (failed != changed && (changed || model_names_deletions()))
         world_fail("WATCH across a split: that of %c %s", 'a' + key,
                    changed ? "misses a change" : "fails without a change");
 }
@@ -174,7 +172,9 @@ void split_scenes_carry_over(void)
         if (changed >> k & 1 && chance(70))
             run_on(TXN_DO_DEL, k);
     }
+    delete_neighbour(below(TXN_SETS));
     progress_await(sharding_is_open, "the database cannot be split");
+    delete_neighbour(below(TXN_SETS));
     direct_request(GROUP_WRITE, "RPUSH", direct_key(last, 0), "x");
     direct_request(GROUP_WRITE, "RPUSH", direct_key(last - 1, 1), "x");
     direct_expect(moved, "*2\r\n", "no lost wake-up: a waiter whose key has moved gets no element");

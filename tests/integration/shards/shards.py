@@ -347,6 +347,9 @@ def commands_on_all_keys_cover_all_shards() -> None:
     names = [f"all:{i}" for i in range(200)]
     with connect(cluster, 1) as r, connect(cluster, 2) as other:
         equal(r.pipeline([("FLUSHDB",), ("DBSIZE",), ("RANDOMKEY",)]), ["OK", 0, None])
+        other("WATCH", "flushed")
+        r.pipeline([("MULTI",), ("SET", "flushed", 1), ("FLUSHDB",), ("EXEC",)])
+        equal(other.pipeline([("MULTI",), ("GET", "flushed"), ("EXEC",)])[-1], None)
         r.pipeline([("SET", name, 1) for name in names] + [("EXPIRE", name, 5000) for name in names[:10]])
         equal((other("DBSIZE"), sorted(other("KEYS", "*"))), (200, encoded(names)))
         equal(scan(other, "COUNT", 30), encoded(names))

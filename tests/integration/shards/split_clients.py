@@ -47,20 +47,28 @@ def expiry_times_stay(count: int) -> Iterator[None]:
     equal([r("PEXPIRETIME", name) for name in names], [LATER + i for i in range(count)])
 
 
+def come_and_go(prefix: str) -> None:
+    """Create and delete so many keys that some share their deletion row with a watched key."""
+    r.pipeline([command for i in range(2000) for command in (("SET", f"{prefix}:{i}", 1), ("DEL", f"{prefix}:{i}"))])
+
+
 @scenario
 def a_watch_fails_only_if_its_key_has_changed(count: int) -> Iterator[None]:
     watchers = []
-    # The deletes come first: one in the same hash bucket would break the watch of an absent key (docs/differences.md).
-    for change, present in itertools.product(("before", "never", "after"), (True, False)):
+    for present, change in itertools.product((True, False), ("never", "before", "after")):
         for name in keys(f"watch{count}{present}{change}", count):
             if present:
                 r("SET", name, 1)
             client = connect(cluster, 3)
             client("WATCH", name)
             watchers.append((client, name, change))
-            if change == "before":  # a key that was absent is absent again
-                r.pipeline([("SET", name, 2), ("DEL", name)])
+    # A key that was absent is absent again.
+    for _, name, change in watchers:
+        if change == "before":
+            r.pipeline([("SET", name, 2), ("DEL", name)])
+    come_and_go(f"early{count}")
     yield
+    come_and_go(f"late{count}")
     for client, name, change in watchers:
         if change == "after":
             r("SET", name, 2)

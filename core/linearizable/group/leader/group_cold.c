@@ -2,6 +2,7 @@
 #include "core/linearizable/group/leader/group_batch.h"
 
 #include "base/number.h"
+#include "core/linearizable/data/data_key.h"
 #include "core/linearizable/data/data_request.h"
 
 /* A request waits on its own stack once its void executions have cost this much. Each costs 1, and 1 more
@@ -422,6 +423,7 @@ static void speculate_script(struct group_batch *b, struct slice request)
 {
     struct buf arguments = {0};
     struct data_txn txn;
+    struct data_key key;
     uint64_t rules;
     uint32_t argc;
     int64_t keys;
@@ -437,7 +439,7 @@ static void speculate_script(struct group_batch *b, struct slice request)
     if (rc == 0 && argc > 3 && number_parse_int64(argv[2], &keys) && keys <= argc - 3) {
         data_begin(&txn, &b->keyspace, &b->lead->effects);
         for (int64_t i = 0; i < keys && txn.error == 0; i++)
-            data_watch_start(&txn, argv[3 + i]);
+            data_key_lookup(&txn, argv[3 + i], &key);
         data_abort(&txn);
     }
     buf_free(&arguments);

@@ -169,6 +169,7 @@ void group_lead_end(struct group_replica *r, bool notify)
         end_transfers(r->set, session);
     data_evict_close(&l->data);
     free(l->data.slots);
+    free(l->data.watched);
     if (notify)
         group_lead_refuse(r, NULL);
     for (struct group_held *held = l->first_held, *next; held != NULL; held = next) {

@@ -183,31 +183,33 @@ struct data_keyspace group_txn_keyspace(struct group_batch *b)
 {
     const struct group_set *s = b->set;
 
-    return (struct data_keyspace){b,
-                                  b->replica->database,
-                                  s->view->groups.databases,
-                                  get_row,
-                                  put_row,
-                                  delete_row,
-                                  seek_row,
-                                  next_row,
-                                  now_ms,
-                                  group_cold_random_bits,
-                                  emit,
-                                  s->options.settings,
-                                  .leader = &b->lead->data,
-                                  .allows_probes = true,
-                                  .execution_ns = s->host.execution_ns,
-                                  .rewrite = rewrite_row,
-                                  .track =
-                                      b->lead->first_tracking != NULL ? group_track_access : NULL,
-                                  .will_undo = will_undo,
-                                  .get_original = group_cold_get_original,
-                                  .put_batch = put_batch,
-                                  .delete_span = delete_span,
-                                  .packs = ring_protocol(s->view) >= PROTOCOL_PACKED_ITEMS,
-                                  .allows_everysec = ring_protocol(s->view) >= PROTOCOL_EVERYSEC,
-                                  .shared = &b->shared};
+    return (struct data_keyspace){
+        b,
+        b->replica->database,
+        s->view->groups.databases,
+        get_row,
+        put_row,
+        delete_row,
+        seek_row,
+        next_row,
+        now_ms,
+        group_cold_random_bits,
+        emit,
+        s->options.settings,
+        .leader = &b->lead->data,
+        .allows_probes = true,
+        .execution_ns = s->host.execution_ns,
+        .rewrite = rewrite_row,
+        .track = b->lead->first_tracking != NULL ? group_track_access : NULL,
+        .will_undo = will_undo,
+        .get_original = group_cold_get_original,
+        .put_batch = put_batch,
+        .delete_span = delete_span,
+        .packs = ring_protocol(s->view) >= PROTOCOL_PACKED_ITEMS,
+        .allows_everysec = ring_protocol(s->view) >= PROTOCOL_EVERYSEC,
+        .names_deletions = ring_protocol(s->view) >= PROTOCOL_NAMED_DELETIONS,
+        .watched = &b->lead->data.watched,
+        .shared = &b->shared};
 }
 
 void group_txn_begin(struct group_batch *b)
