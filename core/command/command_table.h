@@ -117,6 +117,10 @@ enum command_flags {
 /* It grants or names a lease, or passes a key's lease on to another key. So the leader must know its user. */
 #define KEY_USES_LEASE (1 << 21)
 
+/* It replies the names of keys that it does not name, and shows only those that its user may read. */
+#define KEY_LISTS        (1 << 22)
+#define KEY_SCAN_OPTIONS (1 << 23) /* it has the options MATCH and COMPLETE of SCAN */
+
 /* A function uses keys with the rights of its caller. So changing a library can affect any key of any database. */
 #define KEY_VIA_FUNCTION  (1 << 24) /* argument 1 names the function that gets the keys */
 #define KEY_VIA_LIBRARIES (1 << 25) /* it changes libraries */

@@ -4,6 +4,7 @@
 #include "base/glob.h"
 #include "base/number.h"
 #include "workers/acl/acl.h"
+#include "workers/acl/acl_listing.h"
 #include "workers/table/command.h"
 
 #include <strings.h>
@@ -159,6 +160,11 @@ enum acl_verdict acl_check_rule_set(const struct acl_user *u, uint32_t database,
         return ACL_ALLOWED;
     if (c->key_flags & KEY_DELETES_ALL && !may_flush(u, c))
         return ACL_NO_COMMAND;
+    struct slice pattern;
+
+    if (c->key_flags & KEY_LISTS && acl_listing_is_complete(c, argc, argv, &pattern) &&
+        !acl_listing_covers(u, pattern))
+        return ACL_NO_KEY;
     uint32_t first = c->flags & CMD_UNROUTED_KEY ? 1 : command_next_key(c, argc, argv, 0);
     for (uint32_t i = first; i != 0 && i < argc; i = command_next_key(c, argc, argv, i)) {
         if (!may_touch(u, argv[i], access_of(command_key_flags(c, argc, argv, i)))) {

@@ -1,4 +1,5 @@
 /* EVAL, EVALSHA, FCALL and SCRIPT at the leader, and the commands that their scripts call. */
+#include "workers/acl/acl_listing.h"
 #include "workers/script/script_runner.h"
 
 #include "base/check.h"
@@ -695,11 +696,20 @@ static bool is_confined(void *arg, uint32_t argc, const struct slice *argv)
            !acl_check_every_key(r->user, 0, command_lookup(argc, argv), argc, argv);
 }
 
+static bool may_list_key(void *arg, uint32_t argc, const struct slice *argv, struct slice key)
+{
+    const struct script_runner *r = arg;
+    struct acl_listing listing = acl_listing_of(r->user, 0, command_lookup(argc, argv), argc, argv);
+
+    return acl_listing_shows(&listing, r->user, key);
+}
+
 static void run_request(void *arg)
 {
     struct script_runner *r = arg;
     const struct data_request_extension scripts = {
-        r, run_command, r->user != NULL ? may_write_key : NULL, is_confined};
+        r, run_command, r->user != NULL ? may_write_key : NULL, is_confined,
+        r->user != NULL ? may_list_key : NULL};
 
     r->result =
         data_request_execute_with(r->keyspace, r->effects, r->request, r->flags & GROUP_WRITE,

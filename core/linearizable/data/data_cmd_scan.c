@@ -8,12 +8,16 @@
 #include "base/number.h"
 #include "base/text.h"
 #include "core/limits.h"
+#include "core/linearizable/data/data_request.h"
 #include "core/linearizable/data/data_scan.h"
 #include "core/linearizable/data/data_shard.h"
 
 /* RANDOMKEY picks among this many keys after a random position. Taking the first one would favor
  * keys that follow a large gap between hashes. */
 #define RANDOM_CHOICES 16
+
+/* After passing so many keys that its user may not see, RANDOMKEY takes the next one that the user may see. */
+constexpr uint32_t RANDOM_HIDDEN_KEYS = 4096;
 
 /* The bytes around a name in a reply, about. */
 #define NAME_OVERHEAD 8
@@ -77,9 +81,10 @@ static void load_remote(struct iterator *it)
 }
 
 /* With `options`, the iterator can only advance. */
-static void start(struct iterator *it, struct data_txn *txn, uint64_t high,
+static void start(struct iterator *it, const struct data_call *call, uint64_t high,
                   const struct data_scan_options *options)
 {
+    struct data_txn *txn = call->txn;
     const struct data_remote *remote = txn->keyspace->remote;
     const struct hash128 from = {.high = high};
 
@@ -89,7 +94,7 @@ static void start(struct iterator *it, struct data_txn *txn, uint64_t high,
     it->is_bounded = txn->stops_left > 0;
     it->stopped = false;
     it->is_remote = data_shard_use_all(txn) && remote != NULL && options != NULL &&
-                    remote->list(txn, from, options);
+                    remote->list(call, from, options);
     data_row_table(&it->table, txn->state.epoch, DATA_TABLE_HEAD);
     if (it->is_remote)
         load_remote(it);
@@ -146,9 +151,23 @@ bool data_scan_passes(struct data_txn *txn, const struct data_scan_options *opti
            (options->pattern == NULL || data_scan_matches(txn, *options->pattern, name));
 }
 
-static void collect(struct filter *filter, const struct iterator *it)
+static bool may_hide_keys(const struct data_txn *txn)
 {
-    if (!is_live(it) || !data_scan_passes(it->txn, &filter->options, it->head.type, it->name))
+    return txn->extension != NULL && txn->extension->may_list != NULL;
+}
+
+bool data_scan_shows(const struct data_call *call, struct slice name)
+{
+    const struct data_request_extension *extension = call->txn->extension;
+
+    return !may_hide_keys(call->txn) ||
+           extension->may_list(extension->arg, call->argc, call->argv, name);
+}
+
+static void collect(const struct data_call *call, struct filter *filter, const struct iterator *it)
+{
+    if (!is_live(it) || !data_scan_shows(call, it->name) ||
+        !data_scan_passes(it->txn, &filter->options, it->head.type, it->name))
         return;
     data_txn_hold(it->txn, it->name.len + NAME_OVERHEAD);
     resp_bulk(&filter->names, it->name);
@@ -168,8 +187,8 @@ void data_cmd_keys(struct data_call *call)
 
     resp_init(&filter.names);
     data_txn_expect(call->txn, call->txn->state.keys);
-    for (start(&it, call->txn, 0, &filter.options); it.valid; advance(&it))
-        collect(&filter, &it);
+    for (start(&it, call, 0, &filter.options); it.valid; advance(&it))
+        collect(call, &filter, &it);
     reply_names(call, &filter);
 }
 
@@ -214,8 +233,9 @@ void data_scan_reply_cursor(struct resp_out *reply, uint64_t cursor)
 }
 
 /* Collect one page. Returns the next cursor. */
-static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *filter)
+static uint64_t scan_page(const struct data_call *call, uint64_t cursor, struct filter *filter)
 {
+    struct data_txn *txn = call->txn;
     uint64_t count = (uint64_t)filter->options.count, seen = 0;
     struct iterator it;
 
@@ -223,7 +243,7 @@ static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *
     txn->stops_left =
         (uint32_t)((PAGE_DELETED_ROWS + KEY_DELETED_ROWS * min_u64(count, UINT32_MAX)) /
                    DATA_DELETED_ROWS);
-    start(&it, txn, cursor << DATA_SCAN_SHIFT, &filter->options);
+    start(&it, call, cursor << DATA_SCAN_SHIFT, &filter->options);
     while (it.valid || it.stopped) {
         uint64_t position = it.id.high >> DATA_SCAN_SHIFT;
 
@@ -237,7 +257,7 @@ static uint64_t scan_page(struct data_txn *txn, uint64_t cursor, struct filter *
             continue;
         }
         cursor = position;
-        collect(filter, &it);
+        collect(call, filter, &it);
         advance(&it);
         seen++;
     }
@@ -253,7 +273,7 @@ void data_cmd_scan(struct data_call *call)
         !data_scan_parse_options(call, 2, DATA_SCAN_KEYS, &filter.options))
         return;
     resp_init(&filter.names);
-    cursor = cursor < DATA_SCAN_END ? scan_page(call->txn, cursor, &filter) : 0;
+    cursor = cursor < DATA_SCAN_END ? scan_page(call, cursor, &filter) : 0;
     call->txn->stops_left = 0;
     data_scan_reply_cursor(call->reply, cursor);
     reply_names(call, &filter);
@@ -267,18 +287,28 @@ void data_cmd_randomkey(struct data_call *call)
     data_shard_use_all(txn);
     uint64_t choices = txn->state.keys < RANDOM_CHOICES ? txn->state.keys : RANDOM_CHOICES;
     uint64_t skip = choices > 0 ? keyspace->random_bits(keyspace->context) % choices : 0;
+    /* The search for a visible key may be long, and a coordinator would keep every head row that it reads. */
+    static const struct data_scan_options in_pages = {.count = RANDOM_CHOICES};
+    const struct data_scan_options *options = may_hide_keys(txn) ? &in_pages : NULL;
+    uint32_t hidden = 0;
     struct iterator it;
 
-    start(&it, txn, keyspace->random_bits(keyspace->context), NULL);
+    start(&it, call, keyspace->random_bits(keyspace->context), options);
     /* The first pass starts in the middle. Only a full pass proves that no key is alive. */
     for (bool may_have_keys = true, full_pass = false; may_have_keys; full_pass = true) {
         may_have_keys = !full_pass;
-        if (full_pass)
+        if (full_pass && it.is_remote)
+            start(&it, call, 0, options);
+        else if (full_pass)
             seek(&it, (struct hash128){0});
         for (; it.valid; advance(&it)) {
-            if (!is_live(&it))
+            if (!is_live(&it) || it.head.type == DATA_NONE)
                 continue;
-            if (skip-- == 0) {
+            if (!data_scan_shows(call, it.name)) {
+                hidden += hidden < RANDOM_HIDDEN_KEYS;
+                continue;
+            }
+            if (skip-- == 0 || hidden == RANDOM_HIDDEN_KEYS) {
                 resp_bulk(call->reply, it.name);
                 return;
             }

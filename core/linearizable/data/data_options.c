@@ -95,6 +95,8 @@ const char *data_options_scan(uint32_t argc, const struct slice *argv, uint32_t 
             if (kind != DATA_SCAN_FIELDS)
                 return "ERR NOVALUES option can only be used in HSCAN";
             options->no_values = true;
+        } else if (kind == DATA_SCAN_KEYS && data_call_is(argv[i], "complete")) {
+            options->is_complete = true;
         } else if (more && data_call_is(argv[i], "match")) {
             options->pattern = &argv[++i];
         } else if (more && kind == DATA_SCAN_KEYS && data_call_is(argv[i], "type")) {

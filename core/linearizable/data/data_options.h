@@ -27,6 +27,7 @@ struct data_scan_options {
     const struct slice *pattern, *type; /* NULL: any */
     int64_t count;
     bool no_values;
+    bool is_complete; /* the client's worker refuses the scan if it might leave out a key */
 };
 
 struct data_restore_options {

@@ -123,6 +123,8 @@ struct data_request_extension {
     bool (*may_write)(void *arg, uint32_t argc, const struct slice *argv, struct slice key);
     /* Is the user confined to its own leases in this command of a script? NULL: never. */
     bool (*is_confined)(void *arg, uint32_t argc, const struct slice *argv);
+    /* May this command show the key's name to the request's user? NULL allows all. */
+    bool (*may_list)(void *arg, uint32_t argc, const struct slice *argv, struct slice key);
 };
 
 int data_request_execute_with(const struct data_keyspace *keyspace, struct buf *effects,

@@ -24,6 +24,9 @@ bool data_scan_matches(struct data_txn *txn, struct slice pattern, struct slice 
 bool data_scan_passes(struct data_txn *txn, const struct data_scan_options *options,
                       enum data_type type, struct slice name);
 
+/* May the user of a command that lists keys learn this name? */
+bool data_scan_shows(const struct data_call *call, struct slice name);
+
 /* Should a page end after `seen` names? `bytes_before` is txn->bytes_read at its start. */
 bool data_scan_is_full(const struct data_txn *txn, uint64_t seen, uint64_t count,
                        uint64_t bytes_before);

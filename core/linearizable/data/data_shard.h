@@ -48,7 +48,7 @@ struct data_remote {
 
     /* After `open_all`: list the keys from this id on, without their values. If options->count is 0, keys that do not match
      * may be left out. Returns false if the caller must read the head rows instead. `next_listed` returns false at the end. */
-    bool (*list)(struct data_txn *txn, struct hash128 from,
+    bool (*list)(const struct data_call *call, struct hash128 from,
                  const struct data_scan_options *options);
     bool (*next_listed)(struct data_txn *txn, struct data_listed_key *key);
 

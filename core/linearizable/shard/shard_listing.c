@@ -76,9 +76,10 @@ static void fetch_pages(struct data_txn *txn)
 
 /* The merge. */
 
-bool shard_listing_start(struct data_txn *txn, struct hash128 from,
+bool shard_listing_start(const struct data_call *call, struct hash128 from,
                          const struct data_scan_options *options)
 {
+    struct data_txn *txn = call->txn;
     struct shard_txn *t = txn->keyspace->context;
     struct shard_listing *l = &t->listing;
     const struct group_set *s = t->all->set;
@@ -93,6 +94,7 @@ bool shard_listing_start(struct data_txn *txn, struct hash128 from,
         data_txn_fail(txn, -ERR_AGAIN);
         return true;
     }
+    l->call = call;
     l->fields = (struct shard_list_request){
         .bytes = group_max(SHARD_PAGE_BYTES >> t->bits, LEAST_PAGE_BYTES),
         .has_pattern = options->pattern != NULL,
@@ -181,6 +183,7 @@ static bool take_stored(struct data_txn *txn, struct shard_participant *particip
     if (row != NULL && row->written != SHARD_ROW_UNKNOWN && !GROUP_BUG(SHARD_LISTS_REPLACED_KEY))
         return false;
     if (t->flags & GROUP_SCRIPT && key->type != DATA_NONE &&
+        data_scan_shows(t->listing.call, key->name) &&
         buf_append_string(&t->listing.names, key->name) != 0)
         data_txn_fail(txn, -ERR_NOMEM);
     return true;

@@ -108,6 +108,7 @@ struct shard_page {
 
 /* The latest KEYS or SCAN of the request. */
 struct shard_listing {
+    const struct data_call *call; /* valid while it lists */
     struct shard_list_request fields;
     struct buf filter;           /* the strings that follow them */
     uint32_t rows;               /* of the next page */
@@ -280,7 +281,7 @@ int shard_view_await(struct shard_txn *t);
 struct shard_generation *shard_view_generation(struct shard_txn *t, uint64_t generation, bool adds);
 
 /* shard_listing.c. The first two are `list` and `next_listed` of struct data_remote. */
-bool shard_listing_start(struct data_txn *txn, struct hash128 from,
+bool shard_listing_start(const struct data_call *call, struct hash128 from,
                          const struct data_scan_options *options);
 bool shard_listing_next(struct data_txn *txn, struct data_listed_key *key);
 /* The payloads of a FETCH and of its answer. 0, -ERR_NOMEM, or from the second -ERR_FORMAT. */

@@ -195,6 +195,59 @@ def a_lease_belongs_to_the_user_who_was_granted_it():
                     assert r(*words), words
 
 
+def scan(call, *options):
+    cursor, found = call("SCAN", 0, *options)
+    while cursor != b"0":
+        cursor, page = call("SCAN", cursor, *options)
+        found += page
+    return sorted(found)
+
+
+def ways_to_call(r, database):
+    def queued(*words):
+        return r.pipeline([("MULTI",), words, ("EXEC",)])[-1][0]
+
+    def scripted(*words):
+        return r("EVAL", "return redis.call(unpack(ARGV))", 0, *words)
+    return (r, queued, scripted) if database else (r,)
+
+
+@case
+def a_listing_has_only_the_keys_that_the_user_may_read():
+    """Database 2 has shards."""
+    own, logs = [b"cart:%d" % i for i in range(3)], [b"log:1"]
+    users = {("~cart:*", "+@read"): own, ("%R~cart:*", "%W~*", "+@read"): own, ("~none:*", "+@read"): [],
+             ("~cart:*", "+@read", "(~log:* +@read)", "(~* +get)", "(~* +@read db=3)"): own + logs}
+    for database in 0, 1, 2:
+        use(database)
+        admin("FLUSHDB")
+        admin.pipeline([("SET", name, 1) for name in own + logs + [f"session:{i}" for i in range(5000)]])
+        for rules, visible in users.items():
+            with login(database, *rules) as r:
+                r("READONLY")
+                for call in ways_to_call(r, database):
+                    equal((sorted(call("KEYS", "*")), scan(call, "COUNT", 1000)), (visible, visible), (database, rules))
+                    equal(call("KEYS", "session:1*"), [])
+                    assert {call("RANDOMKEY") for _ in range(3)} <= set(visible or [None]), (database, rules)
+                equal(r("DBSIZE"), 5004)
+    use(0)
+    with login(0, "~cart:*", "+cluster") as r:
+        for name in b"cart:1", b"session:1":
+            equal(name in r("CLUSTER", "GETKEYSINSLOT", r("CLUSTER", "KEYSLOT", name), 100), name in own)
+
+
+@case
+def a_complete_scan_fails_instead_of_hiding_a_key():
+    for database in 0, 1, 2:
+        with login(database, "~cart:*", "~l?g:*", "%W~*", "+@read") as r:
+            for options in (), ("MATCH", "c*"), ("MATCH", "absent"), ("MATCH", "cart:*", "MATCH", "*"):
+                check_refused(r, "SCAN", 0, *options, "COMPLETE")
+            for pattern, count in ("cart:*", 3), ("cart:[12]", 2), ("l?g:*", 1):
+                equal(len(scan(r, "COMPLETE", "MATCH", pattern, "COUNT", 1000)), count)
+        with login(database, "%R~*", "+@read") as r:
+            equal(len(scan(r, "COUNT", 1000, "COMPLETE")), 5004)
+
+
 @case
 def the_administrator_of_one_database_changes_no_other():
     with login(1, "~*", "+@all", "db=1", "(db=2 +select)") as r:

@@ -6,7 +6,7 @@ from lib_valkey import Redis70
 
 # What the two sides may differ in: arguments of ours that Redis has not.
 OURS = {"set": ["revision", "id", "context", "replicas", "ifeq-value", "ifne-value"], "client|kill": ["maxage"],
-        "hscan": ["novalues"],
+        "hscan": ["novalues"], "scan": ["complete"],
         "command|getkeys": ["command", "arg"],  # told by Redis 7.2
         "command|getkeysandflags": ["command", "arg"], "zrank": ["withscore"], "zrevrank": ["withscore"]}
 FIELDS = ("name", "type", "token", "flags", "key_spec_index")

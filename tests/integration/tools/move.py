@@ -389,6 +389,22 @@ def a_hash_is_not_moved_if_its_field_ttls_cannot_be_read():
 
 
 @case
+def a_user_who_sees_only_some_keys_neither_exports_nor_overwrites_silently():
+    for number in 0, 12:
+        with server() as port, Redis(port) as theirs, ours(number) as r:
+            r("FLUSHDB")
+            fill(r, [("SET", "app:1", 1), ("SET", "other", "kept")])
+            r("ACL", "SETUSER", "app", "reset", "on", ">pw", "~app:*", "%W~*", "+@all", "-@admin")
+            login = ["--user", "app", "--password", "pw"]
+            tool(1, [*login, "export", url(port), "--db", number], "may not read all of them", "--match")
+            tool(0, [*login, "export", url(port), "--db", number, "--match", "app:*"], "exported 1 key ")
+            r("DEL", "app:1")
+            theirs("SET", "other", "new")
+            tool(1, [*login, "import", url(port), "--db", number], '"other": the target has this key')
+            equal(r("GET", "other"), b"kept")
+
+
+@case
 def users_with_only_the_documented_permissions_make_an_exact_copy():
     writer = ("on", ">pw", "~*", "+@read", "+@write", "+@transaction", "+select")
     with server() as port, database(port, 0) as source, database(port, 1) as back, ours(0) as target:

@@ -79,9 +79,14 @@ bool copy_stopped(struct copy *c)
     return c->stop[0] != 0;
 }
 
+static bool is_source(const struct copy *c, const struct pipeline *p)
+{
+    return p == &c->source.pipe || p == &c->source.lookup;
+}
+
 static const char *side_of(const struct copy *c, const struct pipeline *p)
 {
-    return p == &c->source.pipe || p == &c->source.lookup ? "source" : "target";
+    return is_source(c, p) ? "source" : "target";
 }
 
 enum copy_result copy_classify(struct copy *c, const struct pipeline *p, const struct reply *reply)
@@ -177,23 +182,54 @@ enum copy_result copy_call(struct copy *c, struct pipeline *p, size_t count,
     return result == COPY_RETRY ? COPY_STOP : result;
 }
 
+static enum copy_result scan_page(struct copy *c, const struct copy_scan *scan, int64_t keys,
+                                  bool is_complete, const struct reply **reply)
+{
+    char digits[NUMBER_INT64_SIZE];
+    struct slice words[7] = {slice_str("SCAN"),
+                             slice_str(scan->cursor[0] != 0 ? scan->cursor : "0"),
+                             slice_str("COUNT"), number_format_int64(keys, digits)};
+    size_t count = 4;
+
+    if (c->match != NULL) {
+        words[count++] = slice_str("MATCH");
+        words[count++] = slice_str(c->match);
+    }
+    if (is_complete)
+        words[count++] = slice_str("COMPLETE");
+    return (scan->call != NULL ? scan->call : copy_call)(c, scan->pipe, count, words, reply);
+}
+
+/* Clockwise hides the keys that the user may not read. With COMPLETE it refuses the scan instead. A release that does not know that
+ * option hides no key. */
+static enum copy_result scan_all_keys(struct copy *c, const struct copy_scan *scan, int64_t keys,
+                                      const struct reply **reply)
+{
+    const struct server *s = is_source(c, scan->pipe) ? &c->source : &c->target;
+
+    if (s->clockwise) {
+        enum copy_result result = scan_page(c, scan, keys, true, reply);
+
+        if (server_hides_keys(*reply))
+            return copy_fail(c, result,
+                             "the user of the %s may not read all of them (NOPERM); give it %%R~*, "
+                             "or pass one of its key patterns to --match",
+                             side_of(c, scan->pipe));
+        if (!reply_is_error(*reply, "ERR syntax error"))
+            return result;
+    }
+    return scan_page(c, scan, keys, false, reply);
+}
+
 bool copy_scan(struct copy *c, struct copy_scan *scan, const struct reply **keys)
 {
     enum copy_result result = COPY_TOO_LARGE;
     const struct reply *reply;
-    char digits[NUMBER_INT64_SIZE];
 
     if (copy_stopped(c) || strcmp(scan->cursor, "0") == 0)
         return false;
-    for (int64_t count = SCAN_COUNT; result == COPY_TOO_LARGE && count > 0; count /= 10) {
-        const struct slice words[] = {
-            slice_str("SCAN"),  slice_str(scan->cursor[0] != 0 ? scan->cursor : "0"),
-            slice_str("COUNT"), number_format_int64(count, digits),
-            slice_str("MATCH"), slice_str(c->match != NULL ? c->match : "")};
-
-        result = (scan->call != NULL ? scan->call : copy_call)(
-            c, scan->pipe, c->match != NULL ? 6 : 4, words, &reply);
-    }
+    for (int64_t count = SCAN_COUNT; result == COPY_TOO_LARGE && count > 0; count /= 10)
+        result = scan_all_keys(c, scan, count, &reply);
     struct slice next = reply_at(reply, 0)->text;
 
     *keys = reply_at(reply, 1);

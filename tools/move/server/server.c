@@ -230,6 +230,27 @@ uint64_t server_count_keys(struct server *s)
     return (uint64_t)reply->number;
 }
 
+bool server_hides_keys(const struct reply *reply)
+{
+    return reply_is_error(reply, "NOPERM No permissions to access a key");
+}
+
+/* Call it after a scan has found no key. If Clockwise may have left some out, only DBSIZE at a front port can tell. */
+static enum answer has_unlisted_keys(struct server *s)
+{
+    const struct reply *reply;
+
+    if (pipeline_call(&s->pipe, &reply, "SCAN", "0", "COUNT", "1", "COMPLETE", NULL) != 0)
+        return ANSWER_UNKNOWN;
+    if (reply_is_error(reply, "ERR this is a worker port"))
+        return ANSWER_YES;
+    if (!server_hides_keys(reply))
+        return ANSWER_NO;
+    if (pipeline_call(&s->pipe, &reply, "DBSIZE", NULL) != 0)
+        return ANSWER_UNKNOWN;
+    return reply->type == REPLY_INTEGER && reply->number == 0 ? ANSWER_NO : ANSWER_YES;
+}
+
 enum answer server_has_keys(struct server *s)
 {
     const struct reply *reply;
@@ -247,7 +268,7 @@ enum answer server_has_keys(struct server *s)
         struct slice next = reply_at(reply, 0)->text;
         snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.data);
         if (strcmp(cursor, "0") == 0)
-            return ANSWER_NO;
+            return s->clockwise ? has_unlisted_keys(s) : ANSWER_NO;
     }
     /* The database has so many expired or deleted keys that it may well have live ones. */
     return ANSWER_YES;

@@ -107,6 +107,9 @@ uint64_t server_count_keys(struct server *s);
 /* Scans until it finds a key. After ANSWER_UNKNOWN, s->pipe.client.why has the reason. */
 enum answer server_has_keys(struct server *s);
 
+/* Is it Clockwise's refusal of SCAN with COMPLETE, for a user who may not read all keys that match? */
+bool server_hides_keys(const struct reply *reply);
+
 int64_t server_now_ms(const struct server *s);
 
 /* A server has read `theirs_ms` from its clock between our `before_ms` and now. Returns its clock minus

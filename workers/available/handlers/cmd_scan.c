@@ -6,6 +6,7 @@
 #include "core/available/object/mergeable.h"
 #include "core/linearizable/data/data_call.h"
 #include "core/linearizable/data/data_scan.h"
+#include "workers/acl/acl_listing.h"
 #include "workers/available/scan/key_walk.h"
 #include "workers/client/route.h"
 #include "workers/linearizable/database/database.h"
@@ -128,6 +129,10 @@ enum call_result cmd_scan(struct call *call)
         .each = keep_key, .finish = finish_scan, .lanes = 1, .resumable = true, .slot = -1};
     bool nothing = false;
 
+    if (call->conn->port == CLIENTS_WORKER &&
+        acl_listing_is_complete(call->command, call->argc, call->argv, &(struct slice){0}))
+        return call_error(call, "ERR this is a worker port, which lists only a part of the keys; "
+                                "use the node's front port");
     if (database_is_linearizable(call->conn))
         return database_list_own(call, true);
     if (!data_scan_cursor_of(call->argv[1], &setup.cursor))

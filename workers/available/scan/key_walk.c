@@ -6,6 +6,7 @@
 #include "base/rand.h"
 #include "core/available/coord/coord_batch.h"
 #include "core/protocol.h"
+#include "workers/acl/acl_listing.h"
 #include "workers/available/order/call_key.h"
 #include "workers/available/scan/key_count.h"
 #include "workers/available/scan/key_merge.h"
@@ -74,6 +75,8 @@ struct key_walk {
     bool driven, again; /* drive() runs; something has been answered meanwhile */
     bool nameless;      /* the pattern is empty: the empty key alone matches */
     uint8_t q_bits;
+    struct acl_user *user; /* a reference, if `listing` hides keys from it */
+    struct acl_listing listing;
     /* the pattern follows */
 };
 
@@ -384,7 +387,8 @@ static void tell(struct pending *p, struct key_walk *walk, struct lane *lane)
     while (lane->phase == TELLING && lane->read < READS && !walk->stopped && !p->failed) {
         if (!key_merge_take(&lane->told, &key, &who))
             lane->phase = RESTING;
-        else if (key.len > 0 && walk->nameless)
+        else if ((key.len > 0 && walk->nameless) ||
+                 (walk->user != NULL && !acl_listing_shows(&walk->listing, walk->user, key)))
             continue;
         else if (certain(engine_of(p), lane, key, who))
             pass_on(p, walk, lane, key);
@@ -601,6 +605,7 @@ static void drop(struct pending *p)
 
     walk->walkers->lanes -= walk->setup.lanes;
     free(walk->count);
+    acl_user_unref(walk->user);
     for (int i = 0; i < LANES; i++) {
         key_merge_free(&walk->lane[i].told);
         buf_free(&walk->lane[i].batch);
@@ -621,6 +626,16 @@ static void begin_counting(struct key_walk *walk, const struct pending *p)
     for (uint32_t i = 0; walk->counting && i < e->index->partitions; i++)
         if (is_mine(p, walk, i))
             key_count_want(walk->count, i);
+}
+
+static void hide_keys(struct key_walk *walk, const struct call *call)
+{
+    struct acl_user *user = call->conn->user;
+
+    walk->listing =
+        acl_listing_of(user, call->conn->database, call->command, call->argc, call->argv);
+    if (!walk->listing.shows_all)
+        walk->user = acl_user_ref(user);
 }
 
 static void place(struct key_walk *walk, struct pending *p)
@@ -704,6 +719,8 @@ enum call_result key_walk_begin(struct call *call, const struct key_walk_setup *
         setup->mine || (call->conn->port == CLIENTS_WORKER && call->conn->database == 0);
     if (walk->mine_only)
         listing_update(c);
+    if (call->command->key_flags & KEY_LISTS)
+        hide_keys(walk, call);
     begin_counting(walk, p);
     place(walk, p);
     drive(p);

@@ -11,6 +11,7 @@
  *
  * On a worker port a walk is over the keys whose slots the cluster map gives to that worker, so that
  * cluster clients that ask every worker see each key once. It also covers the slots of older maps (listing.h).
+ * A walk for a command with KEY_LISTS skips the keys that its user may not see (acl_listing.h).
  * Used by workers; nothing blocks. */
 #ifndef CLOCKWISE_WORKERS_KEY_WALK_H
 #define CLOCKWISE_WORKERS_KEY_WALK_H

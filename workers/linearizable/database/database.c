@@ -12,6 +12,7 @@
 #include "core/linearizable/group/group_place.h"
 #include "core/protocol.h"
 #include "ipc/resp_split.h"
+#include "workers/acl/acl_listing.h"
 #include "workers/client/conn_impl.h"
 #include "workers/linearizable/database/scripts_request.h"
 #include "workers/services/tracking.h"
@@ -315,6 +316,9 @@ bool database_needs_rules(const struct call *call)
 {
     const struct acl_user *user = call->conn->user;
 
+    if (call->command->key_flags & KEY_LISTS)
+        return !acl_listing_of(user, call->conn->database, call->command, call->argc, call->argv)
+                    .shows_all;
     return call->command->flags & CMD_SCRIPT || (call->command->key_flags & KEY_DELETES_LEASED &&
                                                  (!user->all_keys || user->selector_count > 0));
 }

@@ -32,14 +32,14 @@ void database_end_session(struct conn *conn)
 
 /* Reads. */
 
-/* A leader reports the changes of a tracked key only after its own reads. */
+/* A leader reports the changes of a tracked key only after its own reads. Only a leader applies a user's rules. */
 static bool suits_replica(const struct call *call, const struct database_target *target)
 {
     const uint64_t others = CMD_WRITE | CMD_ADMIN | CMD_SCRIPT | CMD_COORDINATION | CMD_SETTINGS;
     size_t bytes = 2 + VARINT_MAX;
 
     if ((call->command->flags & (CMD_READONLY | others)) != CMD_READONLY || target->direct ||
-        target->several || conn_tracks(call->conn))
+        target->several || conn_tracks(call->conn) || database_needs_rules(call))
         return false;
     for (uint32_t i = 0; i < call->argc; i++)
         bytes += VARINT_MAX + call->argv[i].len;
