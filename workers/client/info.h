@@ -41,11 +41,12 @@ struct database_info {
 };
 
 struct worker_info {
-    bool skips_usage;    /* set by INFO beforehand: it shows neither memory nor CPU time */
-    bool standalone;     /* set by INFO: the client is to see a server without cluster mode */
-    bool cluster_client; /* set by INFO: the client adds up the workers of the slot map */
-    bool not_ready;      /* set by INFO: the client is to see a replica without a master */
-    bool as_replica;     /* set by INFO: that, or the client uses replica_port, */
+    bool skips_usage;     /* set by INFO beforehand: it shows neither memory nor CPU time */
+    bool standalone;      /* set by INFO: the client is to see a server without cluster mode */
+    bool cluster_client;  /* set by INFO: the client adds up the workers of the slot map */
+    bool only_database_0; /* set by INFO: another worker of that map reports the other databases */
+    bool not_ready;       /* set by INFO: the client is to see a replica without a master */
+    bool as_replica;      /* set by INFO: that, or the client uses replica_port, */
     const struct member *master;      /* which reports this master, or NULL */
     uint64_t counters[COUNTER_COUNT]; /* of all workers and of antientropyd: see counter_sum() */
     uint32_t workers;                 /* of this node */

@@ -4,7 +4,10 @@
  * every library fetch a new one. So a worker covers each range that the client's map may give to it, and two workers may
  * list the same key. A sum cannot absorb that, so DBSIZE fails instead. See docs/internals/membership.md.
  *
- * A range is a partition of the available database 0, or a shard of a linearizable one. */
+ * A range is a partition of the available database 0, or a shard of a linearizable one.
+ *
+ * The slot map says nothing about where the other databases are, and they do not count their keys by slot. So the master of one range
+ * answers KEYS, SCAN and DBSIZE for all their keys, and the other masters for none. */
 #ifndef CLOCKWISE_WORKERS_CLIENT_LISTING_H
 #define CLOCKWISE_WORKERS_CLIENT_LISTING_H
 
@@ -13,6 +16,9 @@
 /* Libraries answer MOVED by asking one other node, which would hide the gap. After CLUSTERDOWN they start again. */
 #define LISTING_OLD_MAP                                                                            \
     "CLUSTERDOWN slots have moved away from this worker: fetch the slot map, and count again"
+
+/* The range that stands for all databases but 0. It has slot 0. */
+constexpr uint32_t LISTING_OTHER_DATABASES = 0;
 
 struct clients;
 struct conn;

@@ -49,7 +49,14 @@ static inline bool route_has_shards(const struct engine *e)
     return engine_has_ring(e) && e->index != NULL && engine_shards(e, 0) > 1;
 }
 
-/* Then this is the worker that cluster clients should send a shard's slots to: its leader, as far as this node knows. Any
+/* May the slot map have several masters? */
+static inline bool route_divides_slots(const struct engine *e)
+{
+    return engine_has_ring(e) && e->index != NULL &&
+           (!engine_groups(e).db0_linearizable || engine_shards(e, 0) > 1);
+}
+
+/* With shards, this is the worker that cluster clients should send a shard's slots to: its leader, as far as this node knows. Any
  * other worker would forward to that one. */
 void route_shard(const struct engine *e, uint32_t shard, uint16_t *member, uint16_t *worker);
 bool route_shard_is_here(const struct engine *e, uint32_t shard);

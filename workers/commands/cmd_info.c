@@ -146,7 +146,7 @@ static struct database_info count_own_keys(const struct engine *e, const struct 
 static void write_group_keys(struct resp_out *out, const struct engine *e,
                              const struct worker_info *info)
 {
-    for (unsigned db = 0; db < LIMIT_DATABASES; db++) {
+    for (unsigned db = 0; db < (info->only_database_0 ? 1 : LIMIT_DATABASES); db++) {
         struct database_info sum = db == info->selected_database && engine_shards(e, db) > 1
                                        ? info->selected
                                        : database_info_get(e, NULL, info, db);
@@ -428,6 +428,11 @@ static void write_sections(struct call *call, uint32_t database, uint64_t wanted
         for (unsigned other = 1; other < LIMIT_DATABASES; other++)
             info.selected.evicted += database_info_get(call->engine, NULL, &info, other).evicted;
     info.cluster_client = call->conn != NULL && conn_is_cluster_client(call->conn);
+    if (call->conn != NULL && call->conn->port == CLIENTS_WORKER &&
+        route_divides_slots(call->engine)) {
+        listing_update(call->clients);
+        info.only_database_0 = !listing_is_master(call->conn, LISTING_OTHER_DATABASES);
+    }
     info.not_ready = call->conn != NULL && health_check_fails(call->conn);
     info.as_replica = info.not_ready || (call->conn != NULL && call->conn->as_replica);
     info.master =

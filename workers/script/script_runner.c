@@ -1,6 +1,6 @@
 /* EVAL, EVALSHA, FCALL and SCRIPT at the leader, and the commands that their scripts call. */
-#include "workers/acl/acl_listing.h"
 #include "workers/script/script_runner.h"
+#include "workers/acl/acl_listing.h"
 
 #include "base/check.h"
 #include "base/clock.h"

@@ -107,6 +107,30 @@ def the_worker_ports_together_tell_each_key_once():
 
 
 @case
+def the_worker_ports_together_count_and_list_each_key_of_another_database_once():
+    names = sorted(b"other:%d" % i for i in range(100))
+    for database, shards in (1, 1), (2, 4):
+        with cluster.redis(1) as r:
+            r("SELECT", database)
+            eventually("the database serves", lambda: r.pipeline([("DEL", "absent")]) == [0])
+            if shards > 1:
+                cluster.shard(database, shards)
+            r.pipeline([("SET", name, 1) for name in names])
+            masters = [Redis(port) for port in worker_ports()]
+            equal({master("SELECT", database) for master in masters}, {"OK"})
+            equal(sum(master("DBSIZE") for master in masters), len(names))
+            equal(sorted(name for master in masters for name in master("KEYS", "*")), names)
+            equal(sorted(name for master in masters for name in scan([master])), names)
+            eventually("INFO counts them once", lambda: len(names) == sum(
+                int(master.info("keyspace").get(f"db{database}", "keys=0").split(",")[0][5:]) for master in masters))
+            equal({refused(master, "SCAN", 0, "COUNT", 0) for master in masters}, {"ERR syntax error"})
+            equal(r("DBSIZE"), len(names))
+            for master in masters:
+                master.close()
+            r("FLUSHDB")
+
+
+@case
 def keys_and_randomkey_see_the_whole_cluster():
     with cluster.redis(2) as r:
         equal(set(r("KEYS", "*")), WANTED)

@@ -116,7 +116,6 @@ def monitor_shows_the_database_and_the_commands_of_a_transaction():
 
 
 def random_command(dice):
-    """Only d is ever absent, because deleting one key can break the watch of another absent key."""
     key = dice.choice("abcd")
     return dice.choice([
         ("MULTI",), ("MULTI",), ("EXEC",), ("EXEC",), ("EXEC",), ("WATCH", key), ("WATCH", key, "d"), ("INCR", key),

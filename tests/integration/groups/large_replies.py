@@ -37,7 +37,8 @@ def the_next_leader_sends_the_replies_of_one_that_has_stopped() -> None:
         r("SET", "string", JOB)
         for key in ("staged", "queued", "scripted"):
             r("RPUSH", key, JOB)
-        equal([client("DBSIZE") for client in clients], [4] * len(POPS))  # their workers now have links to the leader
+        for client in clients:
+            equal(client("EXISTS", "staged"), 1)  # its worker now has a link to the leader
         clients[0].send(*POPS[0][0])
         with cluster.redis(forwarder) as node:
             eventually("the client is blocked", lambda: node.info("clients")["blocked_clients"] == "1")

@@ -43,7 +43,7 @@ def the_leaders_worker_serves_others_during_a_slow_pattern():
     with at_leader() as r:
         r("MSET", *(word for i in range(100) for word in (f"{'a' * 2000}{i}", 1)))
     for command in (("KEYS", pattern), ("EVAL", "return redis.call('KEYS', ARGV[1])", 0, pattern)):
-        with at_leader() as busy, at_leader() as r:
+        with connect(cluster, healthy_leader(cluster)) as busy, at_leader() as r:
             served = 0
             busy.send(*command)
             while not select.select([busy.sock], [], [], 0)[0]:

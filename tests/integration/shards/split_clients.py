@@ -81,12 +81,14 @@ def a_watch_fails_only_if_its_key_has_changed(count: int) -> Iterator[None]:
 def a_scan_goes_on(count: int) -> Iterator[None]:
     names = [b"scan%d:%d" % (count, i) for i in range(300)]
     r.pipeline([("SET", name, 1) for name in names])
-    cursor, found = r("SCAN", 0, "MATCH", f"scan{count}:*", "COUNT", 100)
+    scanner = connect(cluster, 2)
+    cursor, found = scanner("SCAN", 0, "MATCH", f"scan{count}:*", "COUNT", 100)
     assert cursor != b"0"
     yield
     while cursor != b"0":
-        cursor, page = r("SCAN", cursor, "MATCH", f"scan{count}:*", "COUNT", 50)
+        cursor, page = scanner("SCAN", cursor, "MATCH", f"scan{count}:*", "COUNT", 50)
         found += page
+    scanner.close()
     equal(sorted(found), sorted(names))
 
 

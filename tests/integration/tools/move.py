@@ -398,6 +398,7 @@ def a_user_who_sees_only_some_keys_neither_exports_nor_overwrites_silently():
             login = ["--user", "app", "--password", "pw"]
             tool(1, [*login, "export", url(port), "--db", number], "may not read all of them", "--match")
             tool(0, [*login, "export", url(port), "--db", number, "--match", "app:*"], "exported 1 key ")
+            tool(1, ["-p", cluster.port(1) + 2, "export", url(port, 1), "--db", number], "this is a worker port")
             r("DEL", "app:1")
             theirs("SET", "other", "new")
             tool(1, [*login, "import", url(port), "--db", number], '"other": the target has this key')

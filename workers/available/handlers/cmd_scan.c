@@ -1,5 +1,5 @@
 /* Commands that look for keys in the whole cluster: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHALL, and those of a
- * slot. Runs in workers. In a linearizable database only cluster clients get here, if it has shards. */
+ * slot. Runs in workers. In a linearizable database only cluster clients get here. */
 #include "workers/client/call.h"
 
 #include "base/err.h"

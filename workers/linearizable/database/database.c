@@ -640,15 +640,15 @@ enum call_result database_run_routed(struct call *call, pending_answer_fn *answe
                                         : run_in_group(call, &target, answer);
 }
 
-/* Is it a cluster client's read of all keys? Its handler then limits it to this worker's slots, as in an available database. */
-static bool covers_own_shards(const struct call *call)
+/* Is it a cluster client's read of all keys? Its handler then limits it to this worker's share (workers/client/listing.h). */
+static bool covers_own_share(const struct call *call)
 {
     const struct conn *conn = call->conn;
     uint64_t flags =
         call->command->flags & (CMD_KEYSPACE | CMD_READONLY | CMD_LINEARIZABLE_ONLY | CMD_SCRIPT);
 
-    return flags == (CMD_KEYSPACE | CMD_READONLY) && conn->database == 0 &&
-           (conn->port == CLIENTS_WORKER || conn->knows_nodes) && route_has_shards(call->engine);
+    return flags == (CMD_KEYSPACE | CMD_READONLY) &&
+           (conn->port == CLIENTS_WORKER || conn->knows_nodes) && route_divides_slots(call->engine);
 }
 
 /* Argument i is the number after the option SHARD. */
@@ -678,7 +678,7 @@ enum call_result database_run(struct call *call)
     }
     if (refusal != NULL)
         return call_refuse(call, refusal);
-    if (!(call->command->flags & CMD_DATA) || covers_own_shards(call))
+    if (!(call->command->flags & CMD_DATA) || covers_own_share(call))
         return call->command->run(call);
     uint32_t shard_at =
         call->command->flags & CMD_COORDINATION

@@ -19,8 +19,8 @@ enum call_result database_run_in_shard(struct call *call, uint32_t shard);
 /* Likewise in the shards that it needs. `answer` is not used for a command that may block. */
 enum call_result database_run_routed(struct call *call, pending_answer_fn *answer);
 
-/* DBSIZE, and KEYS or SCAN, for a cluster client of a sharded database 0. They cover the shards that the slot map gives to
- * this worker. */
+/* DBSIZE, and KEYS or SCAN, for a cluster client. They cover the keys that the slot map gives to this worker
+ * (workers/client/listing.h). */
 enum call_result database_count_own(struct call *call);
 enum call_result database_list_own(struct call *call, bool scans);
 

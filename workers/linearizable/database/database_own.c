@@ -1,7 +1,8 @@
-/* DBSIZE, KEYS and SCAN for cluster clients of a sharded database 0. Runs in workers.
+/* DBSIZE, KEYS and SCAN for cluster clients of a linearizable database. Runs in workers.
  *
- * Such a client sends these commands to every master and adds up the replies. So each worker replies only for the shards
+ * Such a client sends these commands to every master and adds up the replies. So each worker replies only for the ranges
  * that the client's slot map may give to it (workers/client/listing.h). */
+#include "core/linearizable/data/data_scan.h"
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
 #include "workers/linearizable/database/database.h"
@@ -12,11 +13,24 @@ static bool is_own(const struct call *call, struct group_id group)
     return route_shard_is_here(call->engine, group_shard(group));
 }
 
+static enum call_result count_other_database(struct call *call)
+{
+    listing_update(call->clients);
+    if (!listing_confirm_count(call->conn))
+        return call_error(call, LISTING_OLD_MAP);
+    if (listing_is_master(call->conn, LISTING_OTHER_DATABASES))
+        return database_run_routed(call, database_answer_command);
+    resp_integer(call_out(call), 0);
+    return CALL_DONE;
+}
+
 enum call_result database_count_own(struct call *call)
 {
     struct conn *conn = call->conn;
     char text[CALL_ERROR_SIZE];
 
+    if (conn->database != 0)
+        return count_other_database(call);
     if (database_info_fetch_shards(call, is_own) == CALL_AGAIN)
         return CALL_AGAIN;
     if (conn->steps.status != 0) {
@@ -84,9 +98,33 @@ static void answer_scan(struct pending *p, uint32_t database, const struct coord
     answer_own(p, database, answer, true, out);
 }
 
+static enum call_result list_no_key(struct call *call, bool scans)
+{
+    struct data_scan_options options;
+
+    if (scans && !data_scan_cursor_of(call->argv[1], &(uint64_t){}))
+        return call_error(call, "ERR invalid cursor");
+    const char *error =
+        scans ? data_options_scan(call->argc, call->argv, 2, DATA_SCAN_KEYS, &options) : nullptr;
+
+    if (error != nullptr)
+        return call_error(call, error);
+    struct resp_out *out = call_out(call);
+
+    if (scans)
+        data_scan_reply_cursor(out, 0);
+    resp_array(out, 0);
+    return CALL_DONE;
+}
+
 enum call_result database_list_own(struct call *call, bool scans)
 {
-    return database_run_routed(call, call->conn->port != CLIENTS_WORKER ? database_answer_command
-                                     : scans                            ? answer_scan
-                                                                        : answer_keys);
+    if (call->conn->port != CLIENTS_WORKER)
+        return database_run_routed(call, database_answer_command);
+    if (call->conn->database == 0)
+        return database_run_routed(call, scans ? answer_scan : answer_keys);
+    listing_update(call->clients);
+    return listing_covers(call->conn, LISTING_OTHER_DATABASES)
+               ? database_run_routed(call, database_answer_command)
+               : list_no_key(call, scans);
 }
