@@ -173,6 +173,13 @@ static int snapshot_open(void *context, const struct node_id *to, uint64_t least
     return 0;
 }
 
+/* The last entry whose effects the file may show. A snapshot can have left a higher bound, within a batch that is not committed yet.
+ * Raft opens an exact snapshot only when no row is ahead of the applied entry. */
+static uint64_t newest_in_file(const struct disk_replica *r)
+{
+    return disk_min(r->rows->flushed.complete, r->rows->applied.point.index);
+}
+
 static void snapshot_enlarge(void *context, const struct node_id *to, bool exact)
 {
     struct disk_sender *s = find_sender(context, to);
@@ -180,7 +187,7 @@ static void snapshot_enlarge(void *context, const struct node_id *to, bool exact
     ASSERT(s != NULL && s->step == SENDER_IDLE && s->sealed == 0);
     s->read.extra_steps = RAFT_REMOTE_WINDOWS - 1;
     s->exact = exact;
-    s->complete = exact ? ((struct disk_replica *)context)->rows->flushed.complete : 0;
+    s->complete = exact ? newest_in_file(context) : 0;
 }
 
 static struct raft_point snapshot_point(void *context, const struct node_id *to)
@@ -368,7 +375,7 @@ static uint64_t advance_sender(struct disk_replica *r, size_t slot, uint64_t now
             seal_piece(r, s, now_us);
     } else if (!r->rows->job.busy && r->sender_steps < READ_STEPS) {
         s->step = SENDER_READING;
-        s->complete = s->exact ? r->rows->flushed.complete : 0;
+        s->complete = s->exact ? newest_in_file(r) : 0;
         s->read.out = piece_at(s, s->sealed);
         s->read.scan.writes_batch = sends_batches(r);
         if (s->read.scan.writes_batch && s->read.extra_steps < BATCH_STEPS)

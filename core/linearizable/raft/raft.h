@@ -81,6 +81,9 @@ bool raft_is_idle_heartbeat(const struct raft *r, const struct raft_msg *m);
  * takes a second election. Call this once after opening, when raft_want() has named that node. */
 void raft_await_preferred(struct raft *r);
 
+/* A held replica starts no election. It still votes and follows. */
+void raft_set_held(struct raft *r, bool held);
+
 /* When the election timer of a follower expires. */
 uint64_t raft_election_due_ms(const struct raft *r);
 
@@ -110,6 +113,10 @@ uint64_t raft_committed(const struct raft *r);
 
 /* The state now holds the effects of all entries up to this committed index. */
 void raft_applied(struct raft *r, uint64_t index);
+
+/* The committed entries after the applied one take effect only together with a later entry, which is not committed yet. So no
+ * replica's state has ever held more on the strength of this commit index. */
+void raft_applied_all_possible(struct raft *r);
 
 /* Is the state exactly the result of the applied entries? If not, nothing may be read from it. */
 bool raft_state_usable(const struct raft *r);
@@ -213,6 +220,9 @@ int raft_force_recover(struct raft *r, uint32_t rank);
  * this replica does so. Raft does not use it. The second function returns it once it is on disk, and otherwise 0. */
 void raft_pledge(struct raft *r, uint64_t pledge);
 uint64_t raft_synced_pledge(const struct raft *r);
+
+/* Tell a replica of an earlier era about this one, which ends it. Nothing is sent until the era is on disk. */
+void raft_announce_era(struct raft *r, const struct raft_member *to);
 
 /* 0 in an empty replica that has had no message. */
 uint64_t raft_era(const struct raft *r);

@@ -183,6 +183,7 @@ struct raft {
 
     struct raft_point base, last;
     uint64_t synced, commit, applied, complete;
+    uint64_t exhausted;            /* the commit index at the last raft_applied_all_possible() */
     uint64_t staged_index;         /* the start of a staged snapshot that can be resumed, or 0 */
     bool complete_flushed;         /* as in struct raft_stored */
     uint8_t room;                  /* RAFT_SHORT and RAFT_FULL */
@@ -211,6 +212,7 @@ struct raft {
     uint32_t attempts;         /* elections since a leader was last heard */
     uint32_t grants;           /* of pre-votes: a bit for each position in `config` */
     bool requests_due;
+    bool held; /* see raft_set_held() */
 
     struct raft_follower follower;
     struct raft_leader leader;
@@ -325,8 +327,6 @@ uint64_t raft_copy_throttled_rate(const struct raft *r, const struct raft_peer *
 void raft_lag_begin_phase(struct raft_peer *p);
 void raft_lag_on_rejection(const struct raft *r, struct raft_peer *p);
 void raft_lag_measure(struct raft *r, struct raft_peer *p, uint64_t elapsed_ms);
-/* Is it a voter, and has the commit index been stuck for a while? */
-bool raft_lag_is_awaited(const struct raft *r, const struct raft_peer *p);
 
 /* raft_retain.c */
 /* On the leader: what all replicas should keep. */

@@ -240,15 +240,10 @@ void raft_lag_measure(struct raft *r, struct raft_peer *p, uint64_t elapsed_ms)
     (lag->released ? judge_released : judge_throttled)(r, p);
     if (lag->released && !p->member.learner)
         r->slow_voter = p->member.voter;
-    bool is_awaited = raft_lag_is_awaited(r, p);
+    bool is_awaited = !p->member.learner && r->now_ms >= t->committing_ms + BLOCKED_MS;
 
     if (lag->recent.ms < (is_awaited ? BLOCKED_MS : REVIEW_MS))
         return;
     review_backlog(r, p, is_awaited);
     lag->recent = (struct raft_span){0};
-}
-
-bool raft_lag_is_awaited(const struct raft *r, const struct raft_peer *p)
-{
-    return !p->member.learner && r->now_ms >= r->leader.throttle.committing_ms + BLOCKED_MS;
 }

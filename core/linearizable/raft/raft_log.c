@@ -158,6 +158,7 @@ void raft_log_install(struct raft *r, const struct raft_base *snapshot, uint64_t
     r->applied = point->index;
     r->complete = complete;
     r->complete_flushed = false;
+    r->exhausted = 0;
     r->damaged = false;
     raft_log_commit(r, point->index);
 }
@@ -230,6 +231,13 @@ void raft_applied(struct raft *r, uint64_t index)
     ASSERT(!r->damaged);
     ASSERT(index >= r->applied && index <= r->commit);
     r->applied = index;
+}
+
+void raft_applied_all_possible(struct raft *r)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    ASSERT(!r->damaged && r->applied < r->commit);
+    r->exhausted = r->commit;
 }
 
 bool raft_state_usable(const struct raft *r)

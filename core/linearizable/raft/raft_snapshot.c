@@ -49,6 +49,13 @@ static bool can_resume(const struct raft *r, const struct raft_peer *p,
            raft_log_term(r, c->start.index) == c->start.term && !RAFT_BUG(NEVER_RESUMED);
 }
 
+/* Does the state have all effects that any replica could show with this commit index? The index may lie within a batch whose
+ * commit needs the receiver, so the leader must not wait until it has applied that entry. */
+static bool has_effects_of(const struct raft *r, uint64_t commit)
+{
+    return r->applied >= commit || (r->exhausted >= commit && !RAFT_BUG(REFILL_AWAITS_BATCH));
+}
+
 /* `staged` is all zero if the receiver has no rows to continue. */
 static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
                         const struct raft_checkpoint *staged)
@@ -59,11 +66,10 @@ static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
     bool exact = (p->remote || p->lag.released) && r->host.snapshot_point != NULL;
     bool resumed = can_resume(r, p, staged);
 
-    /* The leader applies a batch only when all of it is committed, which may need this voter. */
-    if (resumed && r->applied < staged->complete && raft_lag_is_awaited(r, p))
+    if (RAFT_BUG(REFILL_RESUMES_INEXACT) && resumed && r->applied < staged->complete)
         exact = false;
     uint64_t least = !resumed ? least_new_start(r, p)
-                     : exact  ? staged->complete
+                     : exact  ? max_u64(staged->start.index, min_u64(staged->complete, r->applied))
                               : staged->start.index;
     struct raft_point start;
 
@@ -71,6 +77,11 @@ static void open_stream(struct raft *r, struct raft_peer *p, uint64_t nonce,
     /* An earlier leader has committed all that the staged rows show. This one may need the receiver to commit anything. */
     if (resumed && !RAFT_BUG(RESUMED_BY_LAGGING_LEADER))
         raft_log_commit(r, staged->complete);
+    /* An exact snapshot ends at an applied entry, which neither the staged rows nor the leader's own may be ahead of. */
+    if (exact)
+        raft_log_commit(r, r->complete);
+    if (exact && !has_effects_of(r, max_u64(r->complete, resumed ? staged->complete : 0)))
+        return;
     if (r->applied < least || r->host.snapshot_open(r->host.context, node, least, &start) != 0)
         return;
     ASSERT(start.index >= least && start.index <= r->applied);

@@ -303,6 +303,31 @@ static void an_exact_snapshot_has_the_changes_behind_its_scan(void **state)
     assert_int_equal(b->disk->get(b->context, slice_str("\003c"), &data), 0);
 }
 
+/* The sender's own snapshot has ended with a commit index within a batch, which it cannot apply without the receiver. */
+static void an_exact_snapshot_ends_at_the_applied_entry(void **state)
+{
+    struct rig *a = &((struct fixture *)*state)->a, *b = &((struct fixture *)*state)->b;
+    struct raft_point point;
+    struct slice data;
+    bool last = false;
+
+    start(b);
+    begin_exact_snapshot(a);
+    b->receiving = true;
+    for (uint64_t piece = 0; !rig_send_piece(a, b, piece, (struct raft_point){}, false);)
+        piece++;
+    const struct raft_base base = rig_base(a->disk->log.snapshot_point(a->context, &standby));
+
+    b->disk->log.install(b->context, &base, base.point.index + 5, false);
+    b->receiving = false;
+    while (b->disk->log.snapshot_open(b->context, &standby, 0, &point) == -ERR_AGAIN)
+        rig_wait(b);
+    b->disk->log.snapshot_enlarge(b->context, &standby, true);
+    for (uint64_t piece = 0; !last; piece++)
+        assert_int_equal(await_piece(b, piece, &data, &last), 0);
+    assert_int_equal(b->disk->log.snapshot_point(b->context, &standby).index, base.point.index);
+}
+
 static bool has_text(struct slice data, const char *text)
 {
     return memmem(data.data, data.len, text, strlen(text)) != NULL;
@@ -840,6 +865,7 @@ int main(void)
         TEST(malformed_effects_change_nothing),
         TEST_BOTH_LAYOUTS(no_flush_holds_only_some_parts_of_a_batch),
         TEST_BOTH_LAYOUTS(an_exact_snapshot_has_the_changes_behind_its_scan),
+        TEST(an_exact_snapshot_ends_at_the_applied_entry),
         TEST(an_exact_snapshot_leaves_out_an_aborted_batch),
         TEST(an_exact_snapshot_resumes_after_every_piece),
         TEST_BOTH_LAYOUTS(seeks_are_right_after_runs_of_deletes),

@@ -86,6 +86,9 @@ bool group_apply_committed(struct group_replica *r)
         rc = apply_next(r, &bytes);
     ASSERT(r->applied <= commit);
     raft_applied(r->raft, r->applied);
+    if (r->fragments.first == r->applied + 1 && r->fragments.last == 0 &&
+        r->fragments.next > commit)
+        raft_applied_all_possible(r->raft);
     r->set->host.event(r->set->host.context, r->group, GROUP_EVENT_APPLIED);
     if (rc == -ERR_FORMAT)
         group_replica_damaged(r);
