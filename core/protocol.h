@@ -58,6 +58,8 @@
 #define PROTOCOL_EMITTED_MESSAGES 11
 /* The first version in which a deletion row names the keys that were deleted last. */
 #define PROTOCOL_NAMED_DELETIONS 11
+/* The first version in which a replica that is opened asks the other nodes for a later era. */
+#define PROTOCOL_ERA_CHECK 11
 
 struct protocol_range {
     uint8_t oldest, newest;

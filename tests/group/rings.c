@@ -93,7 +93,10 @@ static void fill_member(struct member *m, const struct ring *r, int at, const st
     bool is_noticed =
         world.chaos || n->is_faulty || (world.dc_count > 0 && world.cut[n->number][self->number]);
 
-    m->state = r->left[at] ? MEMBER_LEFT : reachable || !is_noticed ? MEMBER_ALIVE : MEMBER_FAULTY;
+    m->state = r->left[at]  ? MEMBER_LEFT
+               : reachable  ? MEMBER_ALIVE
+               : is_noticed ? MEMBER_FAULTY
+                            : MEMBER_SUSPECT;
     m->lingers = r->left[at] && !n->retired;
     m->degraded = self->degraded[n->number];
     /* Nodes take any others for degraded, and disagree. Safety must not depend on that. */

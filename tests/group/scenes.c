@@ -298,6 +298,21 @@ static void play_new_map(void)
     play_split(split_scenes_straddle);
 }
 
+static void prepare_old_voters(void)
+{
+    calm_network();
+    allow_disaster();
+    use_one_group();
+    world.many_groups = false;
+    world.profile.replicas = (uint8_t[]){3, 3, 5}[world.seed % 3];
+}
+
+static void play_old_voters(void)
+{
+    settle();
+    eras_play_returning_voters();
+}
+
 /* A database with durability everysec. */
 
 static void use_everysec(void)
@@ -381,6 +396,30 @@ static void play_outage(void)
     failover_drill_outage();
 }
 
+/* A batch has several entries, which are committed one by one. A snapshot has many pieces. */
+static void commit_fragments_singly(void)
+{
+    struct profile *p = &world.profile;
+
+    calm_network();
+    use_one_group();
+    p->slice_bytes = 400;
+    p->batch_bytes = 1;
+    p->clients = CLIENTS;
+    p->writes = 85;
+    p->client_ms = 12;
+    p->flushes = false;
+    p->disk.flush_entries = 3;
+    p->disk.kept_entries = 0;
+    p->disk.piece_rows = 1;
+}
+
+static void play_awaited_refill(void)
+{
+    settle();
+    refill_play_awaited_voter();
+}
+
 static const struct scene scenes[] = {
     {"power-cuts", 0, play_storm, cut_power_often},
     {"queue-power-cuts", 0, play_storm, cut_power_of_queues},
@@ -399,6 +438,7 @@ static const struct scene scenes[] = {
     {"large-moves", SCENE_SHARDS, play_large_moves, use_small_slices},
     {"outlived-attempt", SCENE_SHARDS, play_outlived_attempt, NULL},
     {"forgotten-shards", SCENE_SHARDS, play_forgotten_shards, allow_disaster},
+    {"old-voters", 0, play_old_voters, prepare_old_voters},
     {"carry-over", SCENE_SHARDS, play_carry_over, NULL},
     {"renames", SCENE_SHARDS, play_renames, NULL},
     {"new-map", SCENE_SHARDS, play_new_map, split_twice},
@@ -410,6 +450,7 @@ static const struct scene scenes[] = {
     {"hiccup", SCENE_DATACENTERS, play_hiccup, NULL},
     {"sharded-failover", SCENE_DATACENTERS | SCENE_SHARDS, play_failover, NULL},
     {"outage", SCENE_DATACENTERS, play_outage, NULL},
+    {"awaited-refill", SCENE_DATACENTERS, play_awaited_refill, commit_fragments_singly},
 };
 
 const struct scene *scenes_find(const char *name)

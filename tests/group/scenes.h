@@ -29,6 +29,12 @@ void late_messages_answer(void);
 void late_messages_request(void);
 void late_messages_unlogged_replies(void);
 
+/* eras.c. It needs a healthy cluster with paused clients. */
+void eras_play_returning_voters(void);
+
+/* placement/refill.c. It needs a healthy cluster with paused clients, and batches in fragments. */
+void refill_play_awaited_voter(void);
+
 /* everysec.c. A scene needs a healthy cluster. */
 struct worker;
 void everysec_on_new_era(struct worker *w, uint32_t group);

@@ -1,6 +1,7 @@
 /* The hub's queue of changes to users and libraries. It drafts one at a time, and answers after a sync with the cluster. */
 #include "workers/catalog/catalog_host_impl.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
 #include "base/number.h"
@@ -14,6 +15,9 @@
 
 /* A change waits for one timeout while no change is decided, and for so many in all. */
 #define TIMEOUTS 4
+
+/* A node can be up while its hub hangs. */
+static constexpr uint64_t ERA_WAIT_MS = 30000;
 
 /* In place of a worker: the change applies the edits of the node's files. */
 #define FILES UINT16_MAX
@@ -290,11 +294,32 @@ static uint64_t expire_changes(struct catalog_host *h, uint64_t now_ms)
     return CATALOG_NEVER;
 }
 
+void catalog_changes_await_era(struct catalog_host *h)
+{
+    if (catalog_order_has_begun(h->catalog))
+        h->hub->era_wait_until_ms = clock_mono_us() / 1000 + ERA_WAIT_MS;
+}
+
+/* Old voters that start together after a forced recovery could decide a change, which the new era would discard. The hub's first
+ * sync brings that era from any node that has it. The sync does not wait long for a silent node, but the node may still answer. */
+static bool has_heard_all_running(const struct catalog_host *h)
+{
+    const struct ring_view *v = &h->w->view;
+
+    if (catalog_sync_progress(h->sync, CATALOG_CLUSTER).round == 0)
+        return false;
+    for (uint16_t i = 0; i < ring_node_count(v); i++)
+        if (i != v->self && v->members[i].state == MEMBER_ALIVE &&
+            !catalog_sync_has_answered(h->sync, (uint32_t)h->w->workers + i, 1))
+            return false;
+    return true;
+}
+
 /* A data centre that has restarted as a whole first asks whether a failover has moved the voters. */
 bool catalog_changes_can_request(const struct catalog_host *h)
 {
     return h->hub->queue.first != NULL && !h->hub->requested && h->hub->mode == MODE_ORDERED &&
-           !ring_holds_catalog(&h->w->view);
+           !ring_holds_catalog(&h->w->view) && h->hub->era_wait_until_ms == 0;
 }
 
 uint64_t catalog_changes_turn(struct catalog_host *h, uint64_t now_ms)
@@ -306,8 +331,15 @@ uint64_t catalog_changes_turn(struct catalog_host *h, uint64_t now_ms)
         hub->progress_stamp = stamp;
         hub->progress_ms = now_ms;
     }
+    if (hub->era_wait_until_ms != 0 &&
+        (now_ms >= hub->era_wait_until_ms || has_heard_all_running(h)))
+        hub->era_wait_until_ms = 0;
     queue_files(h, now_ms);
     uint64_t due_ms = expire_changes(h, now_ms);
+
+    /* The sync ends later in a turn than this check. */
+    if (hub->era_wait_until_ms != 0)
+        due_ms = min_u64(due_ms, now_ms + CATALOG_PROBE_MS);
 
     if (catalog_changes_can_request(h)) {
         hub->requested = true;

@@ -63,6 +63,8 @@ struct catalog_hub {
     uint64_t contact_round, contact_retry_ms;
     uint64_t ballot_at_start; /* the tie-break of the one that it had accepted */
     bool has_tried;           /* to confirm the users, since its start */
+    uint64_t
+        era_wait_until_ms; /* not 0: it may have missed a forced recovery, and requests no change */
 
     struct catalog_status status;
     uint32_t logged_era;
@@ -113,6 +115,8 @@ void catalog_changes_add(struct catalog_host *h, uint16_t worker,
 void catalog_changes_draft(void *host, struct catalog_draft *d);
 void catalog_changes_done(void *host, int status);
 bool catalog_changes_can_request(const struct catalog_host *h);
+/* Call it at the start, when the catalog has been read. */
+void catalog_changes_await_era(struct catalog_host *h);
 uint64_t catalog_changes_turn(struct catalog_host *h, uint64_t now_ms);
 uint64_t catalog_changes_answer(struct catalog_host *h, uint64_t now_ms);
 void catalog_changes_close(struct catalog_hub *hub);

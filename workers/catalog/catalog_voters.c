@@ -50,6 +50,7 @@ int catalog_voters_open(struct catalog_host *h)
     atomic_fetch_and(&h->w->board->users, ~(uint64_t)BOARD_USERS_CONFIRMED);
     h->hub->ballot_at_start = catalog_order_vote(h->catalog)->accepted.tiebreak;
     h->hub->status.confirmed_ms = catalog_order_vote(h->catalog)->confirmed_ms;
+    catalog_changes_await_era(h);
     h->hub->paxos = catalog_paxos_new(h->catalog, &conf);
     return h->hub->paxos != NULL ? 0 : -ERR_NOMEM;
 }

@@ -48,9 +48,10 @@ static int receive_raft(struct group_set *s, struct group_peer from, struct slic
     return deliver_raft(r, from.member, &m) == -ERR_FORMAT ? -ERR_FORMAT : 0;
 }
 
-static bool is_about_several(enum group_msg_kind kind)
+static bool may_name_unknown_group(enum group_msg_kind kind)
 {
-    return kind == GROUP_MSG_PING || kind == GROUP_MSG_TIMED_PING || kind == GROUP_MSG_TIMED_PONG;
+    return kind == GROUP_MSG_PING || kind == GROUP_MSG_TIMED_PING || kind == GROUP_MSG_TIMED_PONG ||
+           kind == GROUP_MSG_ERA_QUERY;
 }
 
 static int receive_own(struct group_set *s, struct group_peer from, struct slice *rest,
@@ -61,7 +62,7 @@ static int receive_own(struct group_set *s, struct group_peer from, struct slice
     if (group_msg_decode(rest, &m) != 0 || m.u.FIND.group >= GROUP_NUMBERS)
         return -ERR_FORMAT;
     if (m.u.FIND.founding != s->founding ||
-        (!is_about_several(m.kind) && !group_is_known(s, group_id(m.u.FIND.group))))
+        (!may_name_unknown_group(m.kind) && !group_is_known(s, group_id(m.u.FIND.group))))
         return 0;
     struct group_replica *r = &s->replicas[m.u.FIND.group];
 

@@ -116,6 +116,7 @@ struct group_replica {
     struct group_share share;
     uint64_t requests;             /* that it has executed */
     struct group_inquiry *inquiry; /* NULL unless it asks the voters about a power cut */
+    struct group_era_check *era_check; /* NULL unless it asks whether a later era exists */
 
     /* ../follower/ keeps both. */
     struct group_reads *reads; /* NULL while it has no bound and no read */

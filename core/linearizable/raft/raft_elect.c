@@ -72,6 +72,12 @@ void raft_await_preferred(struct raft *r)
         r->election_due_ms += r->options.grace_ms;
 }
 
+void raft_set_held(struct raft *r, bool held)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    r->held = held && !RAFT_BUG(HELD_STANDS);
+}
+
 void raft_elect_step_down(struct raft *r)
 {
     bool led = r->role == RAFT_LEADER;
@@ -221,7 +227,7 @@ void raft_elect_on_vote(struct raft *r, const struct raft_member *from,
         if (granted)
             give_way(r, from, order == 0);
         /* The candidate has noticed that there is no leader, and this log is the better one. */
-        if (available && longer && r->role == RAFT_FOLLOWER && may_stand(r))
+        if (available && longer && r->role == RAFT_FOLLOWER && may_stand(r) && !r->held)
             start_election(r);
         return;
     }
@@ -296,7 +302,7 @@ void raft_elect_flush(struct raft *r)
     if (r->now_ms >= r->election_due_ms && !elected) {
         if (!may_stand(r) || r->now_ms < r->abstain_until_ms)
             set_timer(r, r->options.election_ms, r->options.election_ms);
-        else if (!raft_log_vote_synced(r) || r->requests_due)
+        else if (!raft_log_vote_synced(r) || r->requests_due || r->held)
             set_timer(r, r->options.retry_ms, r->options.retry_ms);
         else
             start_election(r);

@@ -15,6 +15,13 @@ static void answer_stale(struct raft *r, const struct raft_member *from, enum ra
         raft_send(r, from, &(struct raft_msg){.kind = RAFT_MSG_STALE});
 }
 
+void raft_announce_era(struct raft *r, const struct raft_member *to)
+{
+    raft_check(r);
+    if (r->end == RAFT_RUNNING && to->voter != r->vote.voter)
+        raft_send(r, to, &(struct raft_msg){.kind = RAFT_MSG_STALE});
+}
+
 static int from_leader(struct raft *r, const struct raft_member *from, const struct raft_msg *m)
 {
     int err = raft_follow_leader(r, from);

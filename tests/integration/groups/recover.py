@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
 """clockwise cluster force-recover: its plan, its refusals, and the return of members of the old era."""
+import select
+import signal
 import subprocess
 
-from lib import BUILD, Cluster, case, equal, eventually, finish
+from lib import BUILD, Cluster, case, equal, eventually, finish, kill_together
 
 FAST = ["partitions=8", "databases=3", "r=1", "w=1", "suspicion_timeout=1s", "probe_interval=200ms"]
 cluster = Cluster(nodes=3, workers=2, options=FAST)
@@ -96,12 +98,25 @@ def a_lost_majority_of_an_unused_database_only_degrades_the_cluster():
 
 @case
 def members_of_the_old_era_are_refused_and_reloaded():
-    for k in (2, 3):
-        old = replica(k)
-        equal(old["era"], 1)
-        cluster.run("start", k)
+    old = {k: replica(k) for k in (2, 3)}
+    equal([old[k]["era"] for k in old], [1, 1])
+    # The old majority starts together, while the survivor's node is up but does not answer.
+    workers = [pid for name, pid in cluster.children(1).items() if name.startswith("worker")]
+    kill_together(workers, signal.SIGSTOP)
+    try:
+        for k in old:
+            cluster.run("start", k, "--no-wait")
+        with cluster.redis(2) as reader, cluster.redis(3) as admin:
+            reader("SELECT", 1)
+            reader.send("GET", "lost")
+            admin.send("ACL", "SETUSER", "late")
+            for ready in select.select([reader.sock, admin.sock], [], [], 4)[0]:  # both should wait
+                assert (reply := ready.recv(100)).startswith(b"-"), f"the old era answers {reply}"
+    finally:
+        kill_together(workers, signal.SIGCONT)
+    for k in old:
         eventually("it is reloaded", lambda: (now := replica(k)).get("era") == 2 and now["keys"] == 2)
-        assert replica(k)["voter_id"] != old["voter_id"]
+        assert replica(k)["voter_id"] != old[k]["voter_id"]
     equal([g["era"] for g in healthy(2)["groups"]], [2, 1])
     cluster.run("kill", 1)
     equal(call(3, "MGET", "kept", "lost", "new"), [b"old", None, b"era 2"])

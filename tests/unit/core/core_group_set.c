@@ -153,6 +153,7 @@ static struct group_set *start_leader(struct memory_disk **disk)
     for (uint8_t i = 0; i < 2; i++)
         view.members[i] =
             (struct member){.id.b = {i + 1}, .workers = 1, .protocol = PROTOCOL_NEWEST};
+    view.members[1].state = MEMBER_SUSPECT; /* it answers no query for a later era */
     for (uint16_t p = 0; p < 8; p++)
         view.owner[p] = view.next[p] = p % 2;
     ring_index_build(&view, view.n, &index);
@@ -162,7 +163,7 @@ static struct group_set *start_leader(struct memory_disk **disk)
     *disk = memory_disk_new(&stored, &(struct memory_disk_options){0});
     assert_int_equal(group_dispatch_open(&set, &options, &hooks, 0), 0);
     group_set_view(set, &view, &index);
-    while (group_set_leader(set, group_of(1)) != 0 && host.now_ms < 1000)
+    while (group_set_leader(set, group_of(1)) != 0 && host.now_ms < 2000)
         turn(set, *disk);
     return set;
 }

@@ -103,6 +103,8 @@ void group_replica_place(struct group_replica *r, const struct ring_index *index
     }
     if (r->life == LIFE_RUNNING)
         want_members(r);
+    if (r->era_check != NULL)
+        group_era_check_follow_view(r);
     if (r->life != LIFE_BROKEN)
         group_replica_touch(r);
 }
@@ -118,6 +120,7 @@ void group_replica_free(struct group_replica *r, bool notify)
     group_budget_count(r);
     free(r->inquiry);
     r->inquiry = NULL;
+    group_era_check_end(r);
     free(r->raft);
     r->raft = NULL;
     r->disk = NULL;
@@ -203,6 +206,7 @@ static int start_raft(struct group_replica *r)
     if (rc == 0 && (rc = raft_replay_end(r->raft)) == 0) {
         want_members(r);
         raft_await_preferred(r->raft);
+        rc = group_era_check_begin(r);
     }
     return rc;
 }
@@ -510,9 +514,11 @@ bool group_replica_execute(struct group_replica *r, struct group_turn *turn)
         group_lead_end_growth(r);
         group_batch_turn(r);
     }
-    if (r->inquiry != NULL || (r->lead == NULL && r->disk->lost_power))
+    bool is_held = r->era_check != NULL && group_era_check_turn(r);
+
+    if (!is_held && (r->inquiry != NULL || (r->lead == NULL && r->disk->lost_power)))
         group_power_cut_turn(r);
-    group_replica_set_due(r, raft_flush(r->raft));
+    group_replica_set_due(r, group_min(raft_flush(r->raft), group_era_check_due_ms(r)));
     if (raft_ended(r->raft) != RAFT_RUNNING || group_failover_is_orphan(r)) {
         end_replica(r);
         return false;
@@ -553,7 +559,11 @@ int group_set_force_recover(struct group_set *s, struct group_id group, uint32_t
 
     raft_set_clock(r->raft, s->now_ms, group_time_ms(r));
     group_replica_touch(r);
-    return raft_force_recover(r->raft, raft_rank(s->failover[r->database], era_number));
+    int rc = raft_force_recover(r->raft, raft_rank(s->failover[r->database], era_number));
+
+    if (rc == 0)
+        group_era_check_end(r);
+    return rc;
 }
 
 static void count_keys(struct group_replica *r, struct group_status *out)

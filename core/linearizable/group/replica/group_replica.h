@@ -38,6 +38,20 @@ void group_power_cut_turn(struct group_replica *r);
 void group_power_cut_receive(struct group_replica *r, uint16_t member,
                              const struct group_msg_POWER_CUT *m);
 
+/* group_era_check.c. It begins when Raft has been opened, and returns 0 or -ERR_NOMEM. */
+[[nodiscard]] int group_era_check_begin(struct group_replica *r);
+void group_era_check_end(struct group_replica *r);
+/* The next two need r->era_check. The turn returns true if the replica must start neither an election nor an era. */
+void group_era_check_follow_view(struct group_replica *r);
+bool group_era_check_turn(struct group_replica *r);
+/* The time of the check's next turn, or GROUP_NEVER. */
+uint64_t group_era_check_due_ms(const struct group_replica *r);
+/* `r` is NULL unless a replica of the query's group runs here. This worker may not even know the group. */
+void group_era_check_on_query(struct group_set *s, struct group_replica *r, struct group_peer from,
+                              const struct group_msg_ERA_QUERY *m);
+void group_era_check_on_answer(struct group_replica *r, uint16_t member,
+                               const struct group_msg_ERA_ANSWER *m);
+
 /* group_apply.c. Returns true if the next entry waits for the disk or for a commit, which wake the replica. */
 bool group_apply_committed(struct group_replica *r);
 /* Go on with the search in *p, up to this committed entry. The result depends only on the log, so all replicas agree, wherever they

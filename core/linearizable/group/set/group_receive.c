@@ -35,6 +35,13 @@ int group_receive_message(struct group_set *s, struct group_peer from, const str
         if (group_set_running(s, r->group.number) != NULL)
             group_power_cut_receive(r, from.member, &m->u.POWER_CUT);
         return 0;
+    case GROUP_MSG_ERA_QUERY:
+        group_era_check_on_query(s, group_set_running(s, m->u.ERA_QUERY.group), from,
+                                 &m->u.ERA_QUERY);
+        return 0;
+    case GROUP_MSG_ERA_ANSWER:
+        group_era_check_on_answer(r, from.member, &m->u.ERA_ANSWER);
+        return 0;
     case GROUP_MSG_FIND:
         group_lead_on_find(r, from);
         return 0;
