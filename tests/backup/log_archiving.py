@@ -25,9 +25,10 @@ def add_point(*copied: int, says: str = "", port: int = PORT, archive: str = ARC
 
 
 def check(database: int, port: int = PORT, archive: str = ARCHIVE) -> None:
-    tool(port, "restore", "--replace", "--db", str(database), "--into", str(SCRATCH), archive)
+    output = tool(port, "restore", "--replace", "--db", str(database), "--into", str(SCRATCH), archive)
     same(contents(port, SCRATCH), contents(port, database))
-    equal(*(call(port, d, "CONFIG", "GET", "maxmemory") for d in (SCRATCH, database)))
+    saved = output.partition(f"database set {SCRATCH} maxmemory ")[2] or "0"
+    equal(saved.split()[0].encode(), call(port, database, "CONFIG", "GET", "maxmemory")[1])
     call(port, SCRATCH, "FLUSHDB")
 
 

@@ -338,6 +338,8 @@ void data_cmd_changes(struct data_call *call)
         !(reads_up_to_split(call, &p) || is_for_this_shard(call, p.shard)) ||
         !data_call_revision(call, 2, &p.revision))
         return;
+    if (data_change_is_on(call->txn))
+        data_leader_note_reader(call->txn->keyspace->leader);
     /* A reader that blocks gets such changes with its next page, and must not hold up the writers. */
     if (p.block_ms < 0 && !is_up_to_date(call->txn))
         return;

@@ -467,7 +467,14 @@ bool group_backup_run(struct group_batch *b, struct data_txn *txn, uint32_t argc
     if (argc < 2 || !data_call_is(argv[0], "cw.restore") ||
         !(b->flags & GROUP_WRITE || data_call_is(argv[1], "status")))
         return false;
+    uint64_t changes_floor = txn->state.changes_floor;
+
+    if (b->lead->waiters.patterns.count > 0)
+        data_leader_note_reader(&b->lead->data);
     data_restore_execute(txn, argc - 1, argv + 1, reply);
+    /* No event wakes the blocked readers of a stream that has ended. */
+    if (txn->state.changes_floor != changes_floor)
+        group_waiters_recheck_patterns(&b->lead->waiters);
     /* Waiters know their keys by ids that depend on the seed, which a restore replaces. They get LOADING. */
     if (txn->state.loading)
         group_waiters_recheck_all(&b->lead->waiters);

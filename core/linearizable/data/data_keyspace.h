@@ -137,6 +137,7 @@ struct data_leader {
 
     /* The changes that are not stored yet (data_change.h). A host that undoes a transaction truncates this. */
     struct buf *changes;
+    uint64_t changes_read_until_ms; /* see data_leader_note_reader() */
 
     const struct data_txn *txn; /* the open transaction, or NULL */
     uint64_t bytes_read;        /* each transaction adds its own */
@@ -160,6 +161,14 @@ struct data_leader {
     /* Set with `slots`. It stores the changed nodes among them (data.h), and returns 0 or the keyspace's error. */
     int (*store_slots)(const struct data_keyspace *keyspace);
 };
+
+/* A client reads the change stream. It may poll, so it counts as a reader for five more minutes. */
+static inline void data_leader_note_reader(struct data_leader *leader)
+{
+    constexpr uint64_t lately_ms = 300'000;
+
+    leader->changes_read_until_ms = leader->now_ms + lately_ms;
+}
 
 /* Each callback that returns int returns 0 or a negated enum err. An error other than the
  * -ERR_NOTFOUND named below fails the transaction. */

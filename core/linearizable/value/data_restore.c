@@ -3,7 +3,8 @@
  *   row       key    value
  *   restore   0x06   the fields of struct restore, each 8 bytes, little-endian
  *
- * The fields from `audit_key` on are absent until the first BATCH or FILL, which need PROTOCOL_ROW_BATCHES. */
+ * The fields from `audit_key` on are absent until the first BATCH or FILL, or the BEGIN of an unused shard. Those need
+ * PROTOCOL_ROW_BATCHES. */
 #include "core/linearizable/value/data_restore.h"
 
 #include "base/err.h"
@@ -41,7 +42,12 @@ struct restore {
     uint64_t check_rank;     /* and at this item, or with the audit while this is 0 */
     uint64_t audit_key;
     struct collection_audit audit;
-    uint64_t fill_epoch, fill_seed, fill_bits; /* of the rows that FILL has begun to stage */
+    uint64_t fill_epoch, fill_seed; /* of the rows that FILL has begun to stage */
+    union {
+        uint64_t fill_bits;
+        /* If fill_epoch is 0: the hash of the settings that this restore has given an unused shard, or 0 if the shard was in use. */
+        uint64_t settings_hash;
+    };
 };
 
 #define RESTORE_FIELDS(r)                                                                          \
@@ -71,7 +77,8 @@ static void save_restore(struct data_txn *txn, struct restore *r)
 {
     uint64_t *const fields[] = RESTORE_FIELDS(r);
     uint8_t bytes[sizeof *r];
-    struct slice value = slice_of(bytes, r->audit_key != 0 ? sizeof bytes : FIRST_FIELDS_BYTES);
+    struct slice value =
+        slice_of(bytes, (r->audit_key | r->settings_hash) != 0 ? sizeof bytes : FIRST_FIELDS_BYTES);
 
     static_assert(sizeof fields / sizeof *fields == sizeof *r / 8, "every field is listed");
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
@@ -94,7 +101,53 @@ static void refuse_rows(struct data_txn *txn)
     refuse(txn, "ERR the rows of the backup are malformed or contradict each other");
 }
 
+/* Unused shards. */
+
+static uint64_t hash_settings(const struct data_config *config)
+{
+    struct slice bytes = data_config_encode(config, (uint8_t[DATA_CONFIG_BYTES]){});
+
+    return hash64(bytes.data, bytes.len) | 1;
+}
+
+/* A split takes revisions too. But each key that was removed has left a deletion row or a flushed revision. */
+static bool was_never_written(struct data_txn *txn)
+{
+    const struct data_state *state = &txn->state;
+    struct data_row_key key;
+
+    if (state->revision == 0 || state->shard_bits == 0)
+        return state->revision == 0;
+    struct slice deletions = data_row_space(&key, DATA_SPACE_DELETION);
+
+    return (state->keys | state->leases | state->flushed_revision) == 0 &&
+           !data_txn_seek(txn, deletions, deletions, &(struct data_row){});
+}
+
+static bool is_unused(struct data_txn *txn, const struct restore *r)
+{
+    const struct data_state *state = &txn->state;
+    uint64_t hash = hash_settings(&state->config);
+    bool was_unused = r->fill_epoch == 0 && r->settings_hash == hash;
+
+    if (state->loading)
+        return was_unused;
+    return hash == hash_settings(&(struct data_config){}) &&
+           ((was_unused && r->committed && r->keys == 0 && state->revision == r->revision) ||
+            was_never_written(txn));
+}
+
 /* BEGIN. */
+
+/* No client has sent FLUSHDB, so the change stream gets no such event. */
+static void start_epoch(struct data_txn *txn)
+{
+    struct buf *changes = txn->changes.out;
+
+    txn->changes.out = nullptr;
+    data_key_flush(txn);
+    txn->changes.out = changes;
+}
 
 /* The source may have issued revisions after its backup, but only within the backup's era. */
 static void pass_revision(struct data_txn *txn, uint64_t revision)
@@ -111,7 +164,8 @@ static void pass_revision(struct data_txn *txn, uint64_t revision)
         txn->state.revision = revision;
 }
 
-static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *reply)
+static void begin(struct data_txn *txn, const struct restore *last, const int64_t n[4],
+                  struct resp_out *reply)
 {
     struct data_state *state = &txn->state;
     uint64_t revision = (uint64_t)n[2];
@@ -122,14 +176,23 @@ static void begin(struct data_txn *txn, const int64_t n[4], struct resp_out *rep
         refuse(txn, "ERR the revision is out of range");
     if (data_state_keys(state) > 0 && n[3] == 0)
         refuse(txn, "ERR the database is not empty");
+    /* The row's longer form came with the same protocol as packed collections. */
+    bool takes_settings = txn->error == 0 && txn->keyspace->packs && is_unused(txn, last);
+
     if (txn->error != 0)
         return;
     pass_revision(txn, revision);
-    data_key_flush(txn);
+    start_epoch(txn);
+    state->changes_floor = state->revision;
     state->seed = (uint64_t)n[1];
     state->loading = true;
     state->config.import = (struct data_import){0};
-    save_restore(txn, &(struct restore){.run = (uint64_t)n[0], .revision = state->revision + 1});
+    if (takes_settings)
+        state->config = (struct data_config){};
+    save_restore(txn, &(struct restore){.run = (uint64_t)n[0],
+                                        .revision = state->revision + 1,
+                                        .settings_hash =
+                                            takes_settings ? hash_settings(&state->config) : 0});
     resp_integer(reply, (int64_t)data_staged_epoch(txn));
 }
 
@@ -153,13 +216,25 @@ static bool require_fillable(struct data_txn *txn, uint64_t seed, uint64_t bits)
     return txn->error == 0;
 }
 
+/* A reader would miss the keys. COMMIT does not ask, because other shards may have opened. */
+static bool require_no_reader(struct data_txn *txn)
+{
+    const struct data_leader *leader = txn->keyspace->leader;
+
+    if (leader != nullptr && leader->now_ms < leader->changes_read_until_ms)
+        refuse(txn,
+               "ERR the database's change stream has a reader, which sorted rows would bypass");
+    return txn->error == 0;
+}
+
 static void fill(struct data_txn *txn, const int64_t n[4], struct resp_out *reply)
 {
     struct data_state *state = &txn->state;
 
-    if (!data_shard_use_all_here(txn) || !require_fillable(txn, (uint64_t)n[1], state->shard_bits))
+    if (!data_shard_use_all_here(txn) ||
+        !require_fillable(txn, (uint64_t)n[1], state->shard_bits) || !require_no_reader(txn))
         return;
-    data_key_flush(txn);
+    start_epoch(txn);
     state->filling = DATA_FILL_ACTIVE;
     save_restore(txn, &(struct restore){.run = (uint64_t)n[0],
                                         .revision = state->revision + 1,
@@ -286,15 +361,17 @@ static bool staged_key(struct data_txn *txn, struct slice from, struct data_row_
     return !data_is_extent(data_row_slice(key));
 }
 
-static bool load_config(struct data_txn *txn, struct slice bytes)
+static bool load_config(struct data_txn *txn, struct restore *r, struct slice bytes)
 {
     struct data_config config;
 
     if (!data_config_decode(bytes, &config))
         return false;
     config.everysec &= txn->keyspace->allows_everysec;
-    if (txn->state.counts)
+    if (txn->state.counts && txn->state.loading && is_unused(txn, r)) {
         txn->state.config = config;
+        r->settings_hash = hash_settings(&config);
+    }
     return true;
 }
 
@@ -332,7 +409,7 @@ static bool load_record(struct data_txn *txn, struct restore *r, const struct da
     if (deletes && from.len == 3 + sizeof(struct hash128) && from.data[0] == DATA_TABLE_HEAD)
         return delete_if_in_shard(txn, r, from.data + 1);
     if (slice_equal(from, DATA_RESTORE_CONFIG))
-        return deletes || load_config(txn, record->row.value);
+        return deletes || load_config(txn, r, record->row.value);
     if (!staged_key(txn, from, &key))
         return false;
     if (deletes)
@@ -696,14 +773,16 @@ static enum data_restore_phase phase_of(const struct data_state *state, const st
                : DATA_RESTORE_NONE;
 }
 
-static void status(const struct data_txn *txn, const struct restore *r, struct resp_out *reply)
+static void status(struct data_txn *txn, const struct restore *r, struct resp_out *reply)
 {
-    resp_array(reply, 5);
+    resp_array(reply, 7);
     resp_integer(reply, (int64_t)data_state_keys(&txn->state));
     resp_integer(reply, (int64_t)txn->state.revision);
     resp_integer(reply, (int64_t)r->run);
     resp_integer(reply, phase_of(&txn->state, r));
     resp_integer(reply, 1 << txn->state.shard_bits);
+    resp_bulk(reply, data_config_encode(&txn->state.config, (uint8_t[DATA_CONFIG_BYTES]){}));
+    resp_integer(reply, is_unused(txn, r));
 }
 
 /* Is it this command, with `numbers` integers and then `strings` other arguments? */
@@ -765,15 +844,16 @@ void data_restore_execute(struct data_txn *txn, uint32_t argc, const struct slic
     if (matches(argc, argv, "status", 0, 0, n)) {
         status(txn, &r, reply);
     } else if (matches(argc, argv, "begin", 4, 0, n)) {
-        begin(txn, n, reply);
+        begin(txn, &r, n, reply);
     } else if (matches(argc, argv, "seed", 0, 0, n)) {
-        require_fillable(txn, txn->state.seed, txn->state.shard_bits);
+        if (require_fillable(txn, txn->state.seed, txn->state.shard_bits))
+            require_no_reader(txn);
         data_txn_save_state(txn);
         resp_integer(reply, (int64_t)txn->state.seed);
     } else if (matches(argc, argv, "fill", 2, 0, n)) {
         fill(txn, n, reply);
     } else if (matches(argc, argv, "check", 2, 0, n)) {
-        if (take_step(txn, &r, n))
+        if (take_step(txn, &r, n) && (!txn->state.filling || require_no_reader(txn)))
             check(txn, &r, reply);
         save_restore(txn, &r);
     } else if (matches(argc, argv, "commit", 3, 0, n) || matches(argc, argv, "commit", 4, 0, n)) {

@@ -1,10 +1,10 @@
 /* Loads the rows of a backup into a linearizable database. Pure.
  *
  * BEGIN empties the database and sets `loading` in the state row. Until COMMIT, every command but FLUSHDB
- * fails with LOADING. The rows arrive under the next epoch, where no command looks. COMMIT checks them, in as
+ * fails with LOADING. The change stream ends at BEGIN, without an event. The rows arrive under the next epoch, where no command looks. COMMIT checks them, in as
  * many steps as that takes, and then switches to that epoch.
  *
- *   STATUS                           replies [keys, revision, run, DATA_RESTORE_*, shards]
+ *   STATUS                           replies [keys, revision, run, DATA_RESTORE_*, shards, settings, 1 if unused]
  *   BEGIN run seed revision replace  replies a token; fails if there are keys and `replace` is 0
  *   BATCH token step batch           a row batch (base/row_batch.h) of heads and elements, which the leader logs as one effect
  *   LOAD token step records          effects (data_effects.h) on the keys below
@@ -13,7 +13,7 @@
  *   COMMIT token step keys           replies 0 if it must be sent again, and at last the new revision
  *
  * A sorted import begins in another way. The database must stay empty until COMMIT, but serves meanwhile. It keeps its seed, its era
- * and its settings.
+ * and its settings. Its keys bypass the change stream, which ends at COMMIT. So SEED, FILL and CHECK fail while the stream has a reader.
  *
  *   SEED                             replies the seed; fails if FILL would
  *   FILL run seed                    replies a token
@@ -33,7 +33,10 @@
  * then deletes only a key of that shard. After a split, a shard also logs deletes of the keys that have moved away.
  *
  * The database's settings (data_config.h) are a put of DATA_RESTORE_CONFIG, followed by its delete. That key is an
- * element of generation 0, which no value has. So a release without settings loads the backup, and keeps nothing. */
+ * element of generation 0, which no value has. So a release without settings loads the backup, and keeps nothing.
+ *
+ * Only an *unused* shard takes those settings: no client has written it, and nobody has set it. A restore that is unfinished, or
+ * has ended without keys and settings, does not count as a use. BEGIN takes back the settings of an unfinished restore. */
 #ifndef CLOCKWISE_CORE_VALUE_DATA_RESTORE_H
 #define CLOCKWISE_CORE_VALUE_DATA_RESTORE_H
 

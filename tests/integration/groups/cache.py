@@ -143,7 +143,10 @@ def a_backup_restores_the_settings_and_the_count():
         equal(client.pipeline([("MULTI",), ("FLUSHDB", "ASYNC"), ("EXEC",)])[2], ["OK"])
         equal(client("EVAL", "return redis.call('FLUSHDB')", 0), "OK")
         client("CONFIG", "SET", "maxmemory", 0, "maxmemory-policy", "noeviction", "notify-keyspace-events", "")
-        equal(tool(cluster.port(1), "restore", "--replace", folder)[0], 0)
+        status, output = tool(cluster.port(1), "restore", "--replace", folder)
+        equal((status, client("CONFIG", "GET", "maxmemory")[1]), (0, b"0"))
+        advice = output.split("run clockwise ")[1].splitlines()[0]
+        equal(tool(cluster.port(1), *advice.split())[0], 0)
         equal(settings(client), SETTINGS)
         eventually("the restored keys are counted", lambda: client.info("memory")["used_memory"] == used)
 

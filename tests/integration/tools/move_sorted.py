@@ -7,11 +7,11 @@ import signal
 import threading
 from typing import Any, Iterator
 
-from lib import Cluster, Redis, case, equal, eventually, finish
+from lib import Cluster, Error, Redis, case, equal, eventually, finish
 from lib_move import (FAR, FILES, MIB, PRIMARY, Follower, Proxy, contents, database, fill, launch, outcome, populate,
                       same, server, url)
 
-cluster = Cluster(nodes=1, workers=2, options=["partitions=8", "databases=3", "allow_flush=yes"])
+cluster = Cluster(nodes=1, workers=2, options=["partitions=8", "databases=4", "allow_flush=yes"])
 PORT = cluster.port(1)
 FILE = os.path.join(FILES.name, "sorted.rdb")
 servers = contextlib.ExitStack()
@@ -136,6 +136,53 @@ def a_follower_that_is_killed_before_the_commit_continues_and_keeps_expired_keys
         eventually("it follows", lambda: cluster.retry(1, 1, "DBSIZE") == len(wanted))
         follower.finish()
     expect_keys(1)
+
+
+def changes(reader: Redis, since: int) -> list[Any]:
+    """The changes after a revision, as [revision, key, operation, arguments...]."""
+    found: list[Any] = []
+    while (page := reader("CW.CHANGES", since, "COUNT", 1000))[1]:
+        since = page[0]
+        found += page[1]
+    return found
+
+
+@case
+def a_reader_that_comes_after_the_check_learns_that_the_stream_has_ended() -> None:
+    with held_at(b"COMMIT") as (port, reached, released), database(PORT, 1) as reader:
+        start = reader("CW.REVISION")
+        with launch(port, "import", FILE, "--db", 1) as process:
+            assert reached.wait(240)
+            equal(changes(reader, start), [])
+            reader.sock.sendall(b"CW.CHANGES %d MATCH order:* BLOCK 0\r\n" % start)
+            eventually("it waits", lambda: cluster.retry(1, 0, "INFO", "clients").count(b"blocked_clients:1"))
+            released.set()
+            outcome(process, 0)
+        try:
+            reply = reader.read()
+        except Error as error:
+            reply = error
+        assert str(reply).startswith("COMPACTED"), reply
+
+
+@case
+def a_reader_of_changes_gets_every_key_and_no_flush() -> None:
+    """The first reader has come before the import, and the second comes while the tool sends."""
+    def expect_all(reader: Redis, start: int) -> None:
+        seen = changes(reader, start)
+        equal((set(wanted) - {c[1] for c in seen}, [c for c in seen if c[2] == b"flushdb"]), (set(), []))
+    with database(PORT, 1) as reader:
+        reader("FLUSHDB")
+        start = reader("CW.REVISION")
+        imports(1, False, "import", FILE)
+        expect_all(reader, start)
+    with held_at(b"CHECK") as (port, reached, released), database(PORT, 3) as reader:
+        with launch(port, "import", FILE, "--db", 3) as process:
+            assert reached.wait(240)
+            equal(changes(reader, 0), [])
+            released.set()
+            outcome(process, 0, "starts again", f"imported {len(wanted):,} keys")
+        expect_all(reader, 0)
 
 
 servers.close()

@@ -6,6 +6,7 @@
 #include "base/number.h"
 #include "base/rand.h"
 #include "base/row_batch.h"
+#include "core/linearizable/data/data_config.h"
 #include "core/linearizable/data/data_shard.h"
 #include "core/planted.h"
 #include "tests/unit/kit/data_test_kit.h"
@@ -627,7 +628,102 @@ static void only_an_injected_bug_lets_a_fill_disturb_clients(void **state)
     assert_string_equal(find_violation(state), "");
 }
 
-#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up_backup, tear_down_backup)
+/* Settings and the change stream need a leader. */
+
+static struct buf changes;
+static struct data_leader leader;
+
+static int set_up_leader(void **state)
+{
+    set_up(state);
+    leader = (struct data_leader){.clock = 1, .now_ms = 5000, .changes = &changes};
+    db.leader.keyspace.leader = &leader;
+    db.leader.keyspace.packs = true;
+    keys = 0;
+    return 0;
+}
+
+static int tear_down_leader(void **state)
+{
+    buf_free(&changes);
+    return tear_down_backup(state);
+}
+
+/* Returns the database's maxmemory afterwards. */
+static uint64_t load_maxmemory(uint64_t maxmemory)
+{
+    struct slice settings = data_config_encode(&(struct data_config){.maxmemory = maxmemory},
+                                               (uint8_t[DATA_CONFIG_BYTES]){});
+
+    buf_clear(&records);
+    assert_int_equal(data_restore_add_config(&records, settings), 0);
+    assert_true(send_step("load", all_records()));
+    return db.txn.state.config.maxmemory;
+}
+
+static void unfinished_and_aborted_restores_leave_a_database_unused(void **)
+{
+    begin_restore(500);
+    assert_int_equal(load_maxmemory(1000), 1000);
+    begin_restore(500);
+    assert_true(commit());
+    assert_int_equal(db.txn.state.config.maxmemory, 0);
+    begin_restore(500);
+    assert_int_equal(load_maxmemory(2000), 2000);
+    assert_true(commit());
+    begin_restore(500);
+    assert_int_equal(load_maxmemory(3000), 2000);
+}
+
+static void a_database_that_was_written_keeps_its_settings(void **)
+{
+    begin_restore(500);
+    assert_true(commit());
+    expect("SET order 1", "+OK");
+    expect("DEL order", ":1");
+    for (int attempt = 0; attempt < 2; attempt++) {
+        begin_restore(500);
+        assert_int_equal(load_maxmemory(1000), 0);
+    }
+}
+
+static void a_database_that_is_set_while_it_loads_keeps_its_settings(void **)
+{
+    begin_restore(500);
+    expect("CW.DATABASE SET maxmemory 7000", "+OK");
+    assert_int_equal(load_maxmemory(1000), 7000);
+    begin_restore(500);
+    assert_int_equal(load_maxmemory(1000), 7000);
+}
+
+static void neither_a_restore_nor_a_fill_records_a_flush(void **)
+{
+    seed = strtoll(restore("seed", 0, nullptr, nullptr) + 1, nullptr, 10);
+    assert_int_equal(restore("fill", 2, (int64_t[]){7, seed}, nullptr)[0], ':');
+    assert_int_equal(db.txn.state.changes_floor, 0);
+    for (int attempt = 0; attempt < 2; attempt++) {
+        begin_restore(0);
+        assert_int_equal(db.txn.state.changes_floor, db.txn.state.revision);
+    }
+    assert_int_equal(buf_len(&changes), 0);
+}
+
+static void a_recent_reader_of_changes_prevents_a_fill(void **)
+{
+    seed = strtoll(restore("seed", 0, nullptr, nullptr) + 1, nullptr, 10);
+    token = strtoll(restore("fill", 2, (int64_t[]){7, seed}, nullptr) + 1, nullptr, 10);
+    assert_int_equal(
+        run_argv(3, (struct slice[]){slice_str("cw.changes"), slice_str(""), slice_str("0")})[0],
+        '*');
+    assert_non_null(strstr(restore("check", 2, (int64_t[]){token, 0}, nullptr), "has a reader"));
+    assert_non_null(strstr(restore("seed", 0, nullptr, nullptr), "has a reader"));
+    assert_non_null(strstr(restore("fill", 2, (int64_t[]){7, seed}, nullptr), "has a reader"));
+    leader.now_ms += 300'000;
+    assert_int_equal(restore("fill", 2, (int64_t[]){7, seed}, nullptr)[0], ':');
+}
+
+#define LEADER_TEST(name) cmocka_unit_test_setup_teardown(name, set_up_leader, tear_down_leader)
+#define TEST(name)        cmocka_unit_test_setup_teardown(name, set_up_backup, tear_down_backup)
 
 int main(void)
 {
@@ -653,8 +749,16 @@ int main(void)
         TEST(only_an_injected_bug_lets_a_fill_disturb_clients),
         TEST(the_check_of_large_collections_looks_up_no_member),
     };
+    const struct CMUnitTest of_leaders[] = {
+        LEADER_TEST(unfinished_and_aborted_restores_leave_a_database_unused),
+        LEADER_TEST(a_database_that_was_written_keeps_its_settings),
+        LEADER_TEST(a_database_that_is_set_while_it_loads_keeps_its_settings),
+        LEADER_TEST(neither_a_restore_nor_a_fill_records_a_flush),
+        LEADER_TEST(a_recent_reader_of_changes_prevents_a_fill),
+    };
     int failed = cmocka_run_group_tests(tests, NULL, NULL);
 
+    failed += cmocka_run_group_tests(of_leaders, nullptr, nullptr);
     uses_batches = true;
     failed += cmocka_run_group_tests(tests, NULL, NULL);
     failed += cmocka_run_group_tests(of_batches, NULL, NULL);

@@ -151,14 +151,13 @@ static void a_delete_reaches_every_shard_that_can_have_the_key(void **state)
     assert_memory_equal(routed.row.key.data + 17, "\3\6", 2);
 }
 
-static void with_equal_numbers_only_scripts_and_settings_leave_their_shard(void **state)
+static void with_equal_numbers_only_scripts_leave_their_shard(void **state)
 {
     (void)state;
     router = (struct row_router){.source_bits = 2, .target_bits = 2};
     source = 2;
     assert_int_equal(route(row(DATA_TABLE_ELEMENT, 9)), 4);
     assert_int_equal(routed_generation(), 9);
-    assert_int_equal(route(row(DATA_TABLE_ELEMENT, 0)), 15);
     assert_int_equal(route(row(DATA_RESTORE_SCRIPT, 1)), 15);
 }
 
@@ -184,7 +183,7 @@ int main(void)
         TEST(equal_generations_of_merged_shards_become_different),
         TEST(new_generations_keep_the_order_of_the_old),
         TEST(a_delete_reaches_every_shard_that_can_have_the_key),
-        TEST(with_equal_numbers_only_scripts_and_settings_leave_their_shard),
+        TEST(with_equal_numbers_only_scripts_leave_their_shard),
         TEST(a_malformed_record_is_an_error),
     };
 

@@ -264,6 +264,7 @@ static int inspect_block(const struct archive_file *file, struct slice records)
         if (job.protocol < PROTOCOL_PACKED_ITEMS && is_target(target) &&
             row.row.key.data[0] == DATA_TABLE_HEAD)
             the_plan.has_packed_collections |= collection_layout_is_packed(row.row.value);
+        rc = rc != 0 ? rc : restore_settings_learn(source, &row);
         if (rc == 0 && shifts_ttls)
             rc = ttl_shift_learn(&source->shift, file->part, &row);
         if (rc == 0 && source->has_learned)
@@ -432,6 +433,9 @@ static bool carry_out(struct plan *plan)
     for (uint32_t database = first_linearizable(); database < job.databases; database++)
         if (needs_loading(plan, database) &&
             !restore_rows_begin(&job, plan->run, &plan->sources[database]))
+            return false;
+    for (uint32_t database = first_linearizable(); database < job.databases; database++)
+        if (is_target(database) && !restore_settings_report(&job, &plan->sources[database]))
             return false;
     if (available && plan->run & RESTORE_RUN_REPLACES && !restore_objects_delete(&job))
         return false;

@@ -70,7 +70,8 @@ struct restore_source {
     const struct archive_file *files; /* in the order to apply them */
     uint32_t count;                   /* 0 if the backup lacks the database */
     struct archive_totals totals;
-    struct restore_feed *feed; /* or NULL */
+    struct restore_feed *feed;   /* or NULL */
+    struct data_config settings; /* the last ones in the files */
 
     struct ttl_shift shift;
     struct row_router router;
@@ -84,6 +85,8 @@ struct restore_status {
     struct restore_shard_status {
         int64_t run;
         enum data_restore_phase phase;
+        bool has_settings, is_unused; /* a leader of an earlier release reports neither */
+        struct data_config settings;
     } shard[LIMIT_SHARDS];
 };
 
@@ -100,5 +103,18 @@ bool restore_rows_begin(struct job *job, int64_t run, struct restore_source *sou
 
 /* Load the files and open the database. */
 bool restore_rows_load(struct job *job, int64_t run, struct restore_source *source);
+
+/* restore_settings.c: the settings of a linearizable database. */
+
+/* Show it each record of the files, in order. 0 or -ERR_FORMAT. */
+[[nodiscard]] int restore_settings_learn(struct restore_source *source,
+                                         const struct data_effect *record);
+
+/* The settings that the database has after the restore. */
+struct data_config restore_settings_choose(const struct restore_source *source,
+                                           const struct restore_status *status);
+
+/* Warn if those differ from the backup's. */
+bool restore_settings_report(struct job *job, const struct restore_source *source);
 
 #endif

@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "core/catalog/catalog.h"
+#include "core/linearizable/data/data_config.h"
 #include "tools/backup/restore/row_sender.h"
 
 #include <stdio.h>
@@ -24,6 +25,8 @@ struct loader {
     bool has_begun; /* this process has closed the database before */
     uint32_t open_shards;
     bool is_open[LIMIT_SHARDS]; /* this run has committed it */
+    bool is_unused[LIMIT_SHARDS];
+    struct data_config settings; /* for the unused shards */
     int64_t keys[LIMIT_SHARDS];
     struct row_sender sender;
     struct buf plain;
@@ -61,8 +64,14 @@ static bool add_status(struct job *job, uint32_t database, uint32_t shard,
     if (reply_at(reply, 3)->type != REPLY_INTEGER)
         return job_unexpected_reply(job);
     status->keys += reply_at(reply, 0)->number;
-    status->shard[shard] = (struct restore_shard_status){
-        reply_at(reply, 2)->number, (enum data_restore_phase)reply_at(reply, 3)->number};
+    struct restore_shard_status *s = &status->shard[shard];
+
+    *s = (struct restore_shard_status){.run = reply_at(reply, 2)->number,
+                                       .phase = (enum data_restore_phase)reply_at(reply, 3)->number,
+                                       .has_settings = reply_at(reply, 5)->type == REPLY_STRING,
+                                       .is_unused = reply_at(reply, 6)->number == 1};
+    if (s->has_settings && !data_config_decode(reply_at(reply, 5)->text, &s->settings))
+        return job_unexpected_reply(job);
     *answered = reply_at(reply, 4)->number == status->shards;
     if (!*answered)
         snprintf(job->error, sizeof job->error,
@@ -155,11 +164,13 @@ static bool begin_shards(struct loader *l, const struct restore_status *status)
                                                         : status->keys > 0)
             return job_fail(l->job, "database %u: " JOB_CANCELLED, l->source->database);
     l->sender.shards = status->shards;
+    l->settings = restore_settings_choose(l->source, status);
     l->open_shards = 0;
     l->sender.window.refused = false;
     for (uint32_t i = 0; i < l->sender.shards && !l->sender.window.refused; i++) {
         l->is_open[i] = resumes && is_in(&status->shard[i], l->run, DATA_RESTORE_COMMITTED);
         l->open_shards += l->is_open[i];
+        l->is_unused[i] = status->shard[i].is_unused;
         if (!l->is_open[i] && !begin_shard(l, i))
             return false;
     }
@@ -240,7 +251,8 @@ static bool send_row(struct loader *l, const struct archive_file *file, struct a
     bool is_script = row->key.data[0] == DATA_RESTORE_SCRIPT;
     struct row_route route = {0};
 
-    if (is_script && l->job->flushed_scripts >> file->database & 1)
+    if (is_script ? l->job->flushed_scripts >> file->database & 1
+                  : slice_equal(row->key, DATA_RESTORE_CONFIG))
         return true;
     if ((is_script && !send_script(l, row)) || !routed(l, route_row(l, file->part, row, &route)))
         return false;
@@ -345,12 +357,28 @@ static bool send_feed(struct loader *l)
                : job_fail(l->job, "cannot read the sorted keys: %s", err_text(rc));
 }
 
+/* They come last, so that an operator can still set the database while it loads. */
+static bool send_settings(struct loader *l)
+{
+    uint8_t bytes[DATA_CONFIG_BYTES];
+    const struct archive_row row = {
+        .kind = DATA_EFFECT_PUT,
+        .key = DATA_RESTORE_CONFIG,
+        .value = stored_value_plain(data_config_encode(&l->settings, bytes))};
+
+    for (uint32_t i = 0; i < l->sender.shards; i++)
+        if (l->is_unused[i] && !l->is_open[i] && !row_sender_add(&l->sender, i, &row))
+            return false;
+    return true;
+}
+
 /* The files' own order fetches each pack of an archive once. */
 static bool send_rows(struct loader *l)
 {
     bool ok = (l->source->feed != NULL
                    ? send_feed(l)
-                   : l->source->count == 0 || (prepare_router(l) && read_files(l, true))) &&
+                   : (l->source->count == 0 || (prepare_router(l) && read_files(l, true))) &&
+                         send_settings(l)) &&
               row_sender_finish(&l->sender);
 
     row_sender_free(&l->sender);

@@ -166,7 +166,7 @@ int row_router_route(struct row_router *r, uint32_t source, struct data_effect *
     struct slice key = record->row.key;
 
     ASSERT(key.len > 0 && source >> r->source_bits == 0 && r->target_bits <= LIMIT_SHARD_BITS);
-    if (key.data[0] == DATA_RESTORE_SCRIPT || slice_equal(key, DATA_RESTORE_CONFIG)) {
+    if (key.data[0] == DATA_RESTORE_SCRIPT) {
         *route = (struct row_route){0, 1};
         return 0;
     }
