@@ -13,6 +13,10 @@ struct compact {
     uint32_t partition; /* of the chosen vnode */
     uint64_t look_us;   /* for the next one */
     uint64_t asked_us;  /* of the last store_compact() */
+
+    /* Of store_erase(). The vnodes are flushed only when the journal has left its old segments. */
+    enum { COMPACT_NOT_ERASING, COMPACT_MOVING_JOURNAL, COMPACT_ERASING } erasure;
+    uint64_t erasure_look_us, erasure_deadline_us;
 };
 
 /* Start the next job if it is due. Call it after flushes have had their chance to start. */

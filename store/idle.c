@@ -23,7 +23,8 @@ static bool vnode_is_idle(const struct vnode *v, uint64_t until_ms)
 bool store_is_idle(const struct store *s, uint64_t for_us)
 {
     if (s->oldest != NULL || s->flushing_count > 0 || s->asked.count > 0 || s->preload.left > 0 ||
-        s->appends != NULL || s->trim_us <= s->now_us + for_us)
+        s->appends != NULL || s->compact.erasure != COMPACT_NOT_ERASING ||
+        s->trim_us <= s->now_us + for_us)
         return false;
     for (uint32_t i = 0; i < s->open_count; i++)
         if (!vnode_is_idle(s->open[i], s->now_ms + for_us / 1000) ||

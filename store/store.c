@@ -512,6 +512,7 @@ void store_stats(const struct store *s, struct store_stats *out)
     out->max_sync_us = j.max_sync_us;
     out->sync_started_us = j.sync_started_us;
     out->vnodes_open = s->open_count;
+    out->compaction.pending += s->compact.erasure != COMPACT_NOT_ERASING;
     for (uint32_t i = 0; i < s->open_count; i++) {
         const struct vnode *v = s->open[i];
 

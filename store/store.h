@@ -185,6 +185,9 @@ void store_set_compaction(struct store *s, const struct compaction_conf *conf);
 /* Flush all vnodes, then compact each that has enough free pages. store_stats() shows the progress. */
 void store_compact(struct store *s);
 
+/* The same for every vnode, and the journal is replaced too. Afterwards no file has a value that is deleted now. */
+void store_erase(struct store *s);
+
 /* Becomes readable when store_turn() has something to do. Owned by the store. */
 int store_event_fd(const struct store *s);
 

@@ -550,7 +550,7 @@ void store_turn(struct store *s, uint64_t now_mono_us, uint64_t now_ms)
         else if (v->work.todo != VNODE_APPEND) /* appends and flushes take turns */
             append_start(s, v);
     }
-    if (any)
+    if (any || s->compact.erasure == COMPACT_ERASING)
         release_journal(s);
     start_flushes(s);
     append_turn(s);

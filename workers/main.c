@@ -696,6 +696,7 @@ int main(int argc, char **argv)
     worker_cold_run_loop(w);
 
     worker_declared_close();
+    worker_compact_close();
     worker_acl_close(w);
     repair_host_close(w->repair);
     ask_close(w);

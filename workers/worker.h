@@ -241,7 +241,9 @@ void worker_cold_publish(struct worker *w);
 /* worker_compact.c */
 void worker_compact_configure(struct worker *w);
 /* The engine's `compact`. */
-void worker_compact(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
+void worker_compact_close(void);
+void worker_compact(void *arg, enum engine_compact_verb verb, struct slice indexes,
+                    uint64_t fields[ENGINE_COMPACT_FIELDS]);
 void worker_compact_publish(struct worker *w);
 
 #endif

@@ -54,6 +54,11 @@ void compaction_set_format(struct compaction *c, struct compaction_format format
     c->is_outdated = is_outdated(format, file);
 }
 
+void compaction_erase(struct compaction *c)
+{
+    c->asked = c->erases = true;
+}
+
 uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf, uint64_t now_us,
                         uint64_t file_bytes, uint64_t free_bytes)
 {
@@ -62,7 +67,7 @@ uint64_t compaction_due(struct compaction *c, const struct compaction_conf *conf
 
     if (c->running)
         return c->next_us;
-    if (!c->is_outdated &&
+    if (!c->is_outdated && !c->erases &&
         (c->forced ? file_bytes < least
                    : unused < least / ASKED_SHARE || unused * 100 < file_bytes * ASKED_PERCENT))
         c->asked = c->forced = false;
@@ -95,7 +100,10 @@ void compaction_start(struct compaction *c, const struct compaction_conf *conf,
     /* An automatic compaction only frees space, which may be urgent. */
     c->job.is_converted = !c->asked;
     c->job.format = c->format;
-    c->job.unrecoded.len = 0;
+    c->job.unrecoded.len = c->job.unreplaced.len = 0;
+    c->job.erases = c->erases;
+    c->job.has_distrusted = c->job.has_replaced = !c->erases;
+    c->erases = false;
 }
 
 static void note_failure(struct compaction *c, bool asked, const char *kind, uint32_t number)
@@ -114,15 +122,18 @@ bool compaction_collect(struct compaction *c, const struct compaction_conf *conf
                         uint32_t number)
 {
     struct compaction_job *job = &c->job;
-    bool asked = c->asked;
+    bool asked = c->asked || job->erases;
 
     if (job->status == -ERR_BUSY) {
         c->running = false;
+        c->erases |= job->erases;
         c->next_us = now_us + LOCK_RETRY_US;
         return false;
     }
-    if (!c->running)
-        c->asked = c->forced = false;
+    if (!c->running) {
+        c->asked = c->erases; /* that request has come since the start of this job */
+        c->forced = false;
+    }
     /* A job pays for one second at most. */
     c->next_us = token_bucket_take(&c->bandwidth, min_u64(job->copied, conf->rate), conf->rate,
                                    c->running ? CREDIT_US : 0, now_us);
@@ -197,13 +208,20 @@ static bool has_room_to_convert(const struct compaction_job *job,
                runs_policy_merge_bytes(lmdb_env_bytes(file->env));
 }
 
+static struct runs_options rewrite_options(const struct compaction_job *job,
+                                           const struct compaction_file *file)
+{
+    return (struct runs_options){.txn_bytes = MERGE_TXN_BYTES,
+                                 .batch_bytes = CONVERTED_STEPS * job->step_bytes,
+                                 .encoding = job->format.encoding,
+                                 .summary_len = file->summary_len,
+                                 .shares_dictionaries = file->shares_dictionaries};
+}
+
 /* -ERR_AGAIN: this job has done enough. */
 static int convert(struct compaction_job *job, const struct compaction_file *file)
 {
-    const struct runs_options options = {.txn_bytes = MERGE_TXN_BYTES,
-                                         .batch_bytes = CONVERTED_STEPS * job->step_bytes,
-                                         .encoding = job->format.encoding,
-                                         .summary_len = file->summary_len};
+    const struct runs_options options = rewrite_options(job, file);
     const struct runs_stats stats = runs_measure(file->env);
     int err;
 
@@ -222,6 +240,22 @@ static int convert(struct compaction_job *job, const struct compaction_file *fil
     } else {
         err = runs_recode(file->env, &options, &job->unrecoded, &job->copied);
     }
+    return err != 0 ? err : -ERR_AGAIN;
+}
+
+/* -ERR_AGAIN: this job has done enough. */
+static int replace_dictionaries(struct compaction_job *job, const struct compaction_file *file)
+{
+    const struct runs_options options = rewrite_options(job, file);
+    int err = runs_confirm_replacement(file->env);
+
+    job->has_replaced = err == 0;
+    if (err != -ERR_STALE)
+        return err;
+    if (!has_room_to_convert(job, file))
+        return -ERR_DISKFULL;
+    err = runs_replace_dictionaries(file->env, &options, &job->unreplaced, &job->copied);
+    job->has_replaced = err == 0;
     return err != 0 ? err : -ERR_AGAIN;
 }
 
@@ -244,10 +278,16 @@ static int advance(struct compaction_job *job, const struct compaction_file *fil
         return -ERR_DISKFULL;
     int err = job->locked ? 0 : lock_node(job, file->data_dir);
 
+    if (err == 0 && !job->has_distrusted)
+        job->has_distrusted = (err = runs_distrust_dictionaries(file->env)) == 0;
+    if (err == 0 && !job->has_replaced && (err = replace_dictionaries(job, file)) != 0)
+        return err;
     if (err == 0 && !job->is_converted && (err = convert(job, file)) != 0)
         return err;
     if (err == 0 && (err = merge_runs(job, file->env)) != 0)
         return err;
+    if (err == 0 && job->erases && job->copy == NULL)
+        err = runs_confirm_replacement(file->env);
     if (err == 0)
         err = check_room(job, file);
     if (err == 0 && job->copy == NULL && (err = runs_repair_dictionaries(file->env)) == 0)

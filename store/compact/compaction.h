@@ -28,6 +28,7 @@ struct compaction {
     /* The loop's. */
     bool asked;   /* by an operator */
     bool forced;  /* with `asked`: it is worth it without free pages: those in use are half empty */
+    bool erases;  /* with `asked`: see compaction_erase() */
     bool running; /* it has the node's lock */
     bool failing; /* the last attempt failed, and the log says so */
     uint64_t garbage_bytes; /* in the file's runs; the owner keeps it up to date */
@@ -43,7 +44,7 @@ struct compaction {
     struct compaction_job {
         size_t step_bytes;
         uint64_t reserve_bytes;
-        bool cancel;
+        bool cancel, erases;
         struct compaction_format format;
 
         int status; /* -ERR_AGAIN: more jobs follow; -ERR_BUSY: another file has the lock */
@@ -51,7 +52,8 @@ struct compaction {
         struct lmdb_env *fresh; /* after the switch */
 
         bool is_converted;
-        struct run_key unrecoded;
+        bool has_distrusted, has_replaced; /* the file's dictionaries */
+        struct run_key unrecoded, unreplaced;
         struct runs_place unmerged;
         struct lmdb_copy *copy;
         struct lmdb_env *retired;
@@ -63,6 +65,10 @@ struct compaction {
 /* Call it before compaction_due(). An operator's request then converts a file in an older format, also without free pages. */
 void compaction_set_format(struct compaction *c, struct compaction_format format,
                            const struct runs_stats *file);
+
+/* Request a compaction after which the file has nothing of the rows that are deleted in it now. It runs also without free pages,
+ * and replaces the file's dictionaries. */
+void compaction_erase(struct compaction *c);
 
 /* When is the next job due, for a file of this size with so many bytes of free pages? It drops an operator's
  * request if there is too little to free. */
@@ -82,6 +88,7 @@ struct compaction_file {
     /* Moves about so many bytes from the B-tree of LMDB_DATA into runs, and syncs. */
     int (*convert)(void *arg, uint64_t bytes);
     size_t (*summary_len)(struct slice key, struct slice value); /* as in struct runs_options */
+    bool shares_dictionaries;                                    /* likewise */
 };
 
 /* Do the job. It blocks. Returns the new environment if this job has switched files, else NULL. */

@@ -42,8 +42,9 @@ void flush_compact(struct flush *f)
     vnode_folder(folder, conf->data_dir, v->partition);
     v->compaction.job.cancel = v->work.err == -ERR_CORRUPT || atomic_load(&v->unlinked);
     struct lmdb_env *fresh = compaction_run(
-        &v->compaction, &(struct compaction_file){v->env, folder, conf->data_dir, seal, &job,
-                                                  convert, summary_prefix_len});
+        &v->compaction,
+        &(struct compaction_file){v->env, folder, conf->data_dir, seal, &job, convert,
+                                  summary_prefix_len, .shares_dictionaries = true});
 
     if (v->work.err != -ERR_CORRUPT)
         vnode_measure(v, fresh != NULL ? fresh : v->env);

@@ -258,10 +258,10 @@ static int ready_spare(const struct disk_log *l)
 }
 
 /* The block for a record of `len` bytes. If the segment is full and no spare is ready, the file grows. */
-static struct disk_block *place_record(struct disk_log *l, size_t len)
+static struct disk_block *place_record(struct disk_log *l, size_t len, bool rotates)
 {
     const struct disk_segment *tail = disk_log_tail(l);
-    bool full = tail->used + len > tail->capacity && tail->used > DISK_STATE_MAX;
+    bool full = rotates || (tail->used + len > tail->capacity && tail->used > DISK_STATE_MAX);
     int slot = full ? ready_spare(l) : DISK_NO_SLOT;
 
     ASSERT(tail->position + tail->used == l->end);
@@ -291,7 +291,7 @@ int disk_log_reserve(struct disk_log *l, size_t data_bytes)
 {
     ASSERT(data_bytes <= LIMIT_RAFT_ENTRY);
     if (buf_reserve(&l->terms, sizeof(struct disk_term)) == NULL ||
-        place_record(l, DISK_ENTRY_HEAD + data_bytes) == NULL)
+        place_record(l, DISK_ENTRY_HEAD + data_bytes, false) == NULL)
         return -ERR_NOMEM;
     return 0;
 }
@@ -320,7 +320,7 @@ int disk_log_append(struct disk_log *l, const struct raft_entry *entry)
 void disk_log_save(struct disk_log *l, const struct disk_state *state)
 {
     /* A new segment begins with the old state. Replay then sees the change as it happened. */
-    struct disk_block *b = place_record(l, DISK_STATE_MAX);
+    struct disk_block *b = place_record(l, DISK_STATE_MAX, false);
 
     take_state(l, state, false);
     if (b == NULL)
@@ -329,6 +329,30 @@ void disk_log_save(struct disk_log *l, const struct disk_state *state)
         write_state(l, b);
     l->strict_end = l->state_end = l->end;
     ASSERT(l->error != 0 || l->synced < l->state_end);
+}
+
+void disk_log_begin_erasure(struct disk_log *l)
+{
+    l->erasure =
+        (struct disk_log_erasure){.is_running = true, .old_spares = (1u << DISK_SPARES) - 1};
+}
+
+bool disk_log_rotate(struct disk_log *l)
+{
+    ASSERT(l->erasure.is_running && l->erasure.first_segment == 0);
+    if (l->erasure.old_spares != 0 || ready_spare(l) == DISK_NO_SLOT ||
+        place_record(l, 0, true) == NULL)
+        return false;
+    l->erasure.first_segment = disk_log_tail(l)->number;
+    disk_log_sync(l);
+    return true;
+}
+
+bool disk_log_end_erasure(struct disk_log *l)
+{
+    ASSERT(l->erasure.first_segment != 0);
+    l->erasure.is_running = disk_log_segment(l, 0)->number < l->erasure.first_segment;
+    return !l->erasure.is_running;
 }
 
 uint64_t disk_log_term_at(const struct disk_log *l, uint64_t index)

@@ -128,6 +128,11 @@ struct disk_log {
         uint64_t bytes; /* 0: there is no file, or a job is making it */
         bool taken;
     } spares[DISK_SPARES];
+    struct disk_log_erasure {
+        bool is_running;        /* no segment is recycled */
+        uint8_t old_spares;     /* a bit for each slot whose file must be deleted */
+        uint64_t first_segment; /* without old records; 0 until the log has moved to it */
+    } erasure;
     uint64_t spare_made_us;
     uint64_t small_sync_bytes, large_sync_bytes; /* since then */
     uint64_t rested_at;                          /* `end` when the log was opened, or last rested */
@@ -220,6 +225,12 @@ int disk_log_reserve(struct disk_log *l, size_t data_bytes);
 
 /* Without memory it sets l->error. */
 void disk_log_save(struct disk_log *l, const struct disk_state *state);
+
+/* Remove all present records from the disk. After the first call, repeat the second until it has begun a newly made segment and returns
+ * true. Then raise the base to the last entry before that segment. The third returns true when the older segments are deleted. */
+void disk_log_begin_erasure(struct disk_log *l);
+bool disk_log_rotate(struct disk_log *l);
+bool disk_log_end_erasure(struct disk_log *l);
 
 /* The callbacks of these names in raft_host.h and group_disk.h. */
 uint64_t disk_log_term_at(const struct disk_log *l, uint64_t index);

@@ -348,6 +348,8 @@ static void end_upkeep(struct disk_job *job)
         return;
     }
     l->upkeep_us = 0;
+    if (l->upkeep.segment == 0 && l->upkeep.bytes == 0)
+        l->erasure.old_spares &= (uint8_t) ~(1u << l->upkeep.slot);
     if (l->upkeep.segment != 0)
         buf_consume(&l->segments, sizeof(struct disk_segment));
     if (err == 0 && l->upkeep.slot != DISK_NO_SLOT)
@@ -360,14 +362,17 @@ static bool has_room_for_deletes(const struct disk_log *l)
 }
 
 /* A spare from before the disk filled may hold more than all the free space. It goes while the last segment has room
- * for deletes, and a smaller one follows. A resting log keeps a large spare only if it has no other such room. */
-static int oversized_spare(const struct disk_log *l, const struct space *space, bool resting)
+ * for deletes, and a smaller one follows. A resting log keeps a large spare only if it has no other such room. An erasure
+ * deletes the spares that may have been segments. */
+static int unwanted_spare(const struct disk_log *l, const struct space *space, bool resting)
 {
     bool has_room = has_room_for_deletes(l);
 
     for (int slot = 0; slot < DISK_SPARES; slot++) {
         const struct disk_spare *spare = &l->spares[slot];
 
+        if (!spare->taken && l->erasure.old_spares >> slot & 1)
+            return slot;
         if (spare->taken || spare->bytes < OVERSIZED_MIN)
             continue;
         if (has_room && (resting || spare->bytes > space->free_bytes))
@@ -400,29 +405,35 @@ static bool plan_upkeep(struct disk_log *l, const struct space *space, bool rest
         ASSERT(oldest != tail && oldest->slot == DISK_NO_SLOT);
         l->upkeep.segment = oldest->number;
         l->upkeep.bytes = disk_segment_file_bytes(oldest);
-        if (scarce ? ready : l->upkeep.bytes < bytes || l->upkeep.bytes > 2 * l->segment_bytes)
+        if (l->erasure.is_running ||
+            (scarce ? ready : l->upkeep.bytes < bytes || l->upkeep.bytes > 2 * l->segment_bytes))
             l->upkeep.slot = DISK_NO_SLOT;
         return true;
     }
     l->upkeep.segment = 0;
-    if (oversized_spare(l, space, resting) != DISK_NO_SLOT) {
-        l->upkeep.slot = oversized_spare(l, space, resting);
+    if (unwanted_spare(l, space, resting) != DISK_NO_SLOT) {
+        l->upkeep.slot = unwanted_spare(l, space, resting);
         l->upkeep.bytes = 0;
         return true;
     }
+    bool rotates = l->erasure.is_running && l->erasure.first_segment == 0;
+
+    /* Each erasure would make the log eight times as large. */
+    if (rotates)
+        bytes = min_u64(bytes, min_u64(tail->capacity, BURST_SPARE_MIN));
     l->upkeep.bytes = bytes / FILE_PAGE * FILE_PAGE;
     /* After a failure the log must not grow, and only a success shows that it may again. */
     bool can_wait = resting && has_room_for_deletes(l) && l->upkeep_us == 0;
 
-    return !ready && l->upkeep.slot != DISK_NO_SLOT && tail->used >= tail->capacity / 2 &&
-           bytes >= 4 * (uint64_t)FILE_PAGE && !can_wait;
+    return !ready && l->upkeep.slot != DISK_NO_SLOT && bytes >= 4 * (uint64_t)FILE_PAGE &&
+           (rotates || (tail->used >= tail->capacity / 2 && !can_wait));
 }
 
 /* One flush can free more segments than there are spares. A busy log would soon have to fill as many with zeros. */
 static bool will_recycle_oldest(const struct disk_log *l, uint64_t now_us,
                                 const struct space *space)
 {
-    return l->upkeep.segment != 0 && l->upkeep.slot == DISK_NO_SLOT &&
+    return !l->erasure.is_running && l->upkeep.segment != 0 && l->upkeep.slot == DISK_NO_SLOT &&
            l->upkeep.bytes >= OVERSIZED_MIN && l->upkeep.bytes >= l->segment_bytes &&
            l->upkeep.bytes <= 2 * l->segment_bytes && now_us < l->spare_made_us + BUSY_US &&
            disk_log_unused_segments(l) <= RECYCLED_MOST &&

@@ -605,7 +605,7 @@ static uint64_t advance_compaction(struct disk_replica *r, uint64_t now_us)
     if (rows->job.busy)
         return DISK_NEVER;
     if (r->damaged && !c->running)
-        c->asked = false;
+        c->asked = c->erases = false;
     /* Deletes that came before the request free their pages only when they are flushed. */
     if (c->asked && !c->running && rows->error == 0 &&
         rows->flushed.applied.point.index < rows->compact_after)
@@ -770,6 +770,7 @@ void disk_replica_advance(struct disk_replica *r)
     due_us = disk_min(due_us, disk_log_sync_early_writes(&r->log, now_us));
     due_us = disk_min(due_us, advance_idle(r, now_us));
     due_us = disk_min(due_us, plan_idle_flush(r, now_us));
+    due_us = disk_min(due_us, disk_erasure_advance(r, now_us));
     due_us = disk_min(due_us, disk_log_advance(&r->log, now_us, &r->space, is_resting(r, now_us)));
     due_us = disk_min(due_us, disk_stubs_advance(r, now_us));
     /* Snapshots and the scrub are throttled, so they go first and leave the rest to a flush. */
@@ -811,8 +812,11 @@ static void turn(void *context, uint64_t log_needed, bool receiving, struct grou
     if (!receiving)
         disk_stage_discard(r);
     disk_replica_advance(r);
-    struct raft_point discard = disk_retention_discard_point(r);
+    struct raft_point discard = disk_retention_discard_point(r),
+                      erased = disk_erasure_discard_point(r);
 
+    if (erased.index > discard.index)
+        discard = erased;
     if (r->log.unreadable > disk_max(discard.index, r->log.state.base.point.index))
         disk_replica_fail(r, "read the log", -ERR_CORRUPT);
     *news = (struct group_disk_news){.synced = r->synced,

@@ -58,6 +58,25 @@ struct disk_usage {
     uint64_t throttled;                /* replicas */
 };
 
+/* disk_erasure.c describes these. */
+enum disk_erasure_stage : uint8_t {
+    DISK_ERASURE_NONE,
+    DISK_ERASURE_CATCHING_UP,
+    DISK_ERASURE_ROTATING,
+    DISK_ERASURE_APPLYING,
+    DISK_ERASURE_FLUSHING,
+    DISK_ERASURE_DISCARDING,
+    DISK_ERASURE_COMPACTING
+};
+
+struct disk_erasure {
+    enum disk_erasure_stage stage;
+    uint64_t since_us;
+    uint64_t index;          /* of the entry that must be applied */
+    struct raft_point point; /* the log's next base */
+    uint64_t rows_id;
+};
+
 struct disk_replica {
     struct group_store *store;
     struct group_id group;
@@ -131,6 +150,7 @@ struct disk_replica {
     } probe;
 
     struct disk_scrub scrub;
+    struct disk_erasure erasure;
 
     struct disk_sender *senders[LIMIT_RAFT_MEMBERS];
     size_t next_sender;    /* is the first to read */
@@ -224,6 +244,20 @@ void disk_retention_set(void *context, struct raft_retention retention);
 
 /* The newest flushed entry that begins a segment, and after which enough log remains. All zero if there is none. */
 struct raft_point disk_retention_discard_point(const struct disk_replica *r);
+
+/* Does a stub, or a member that is catching up, need this entry? With `by_anyone`, an archive or a member that is down counts too. */
+bool disk_retention_is_read(const struct disk_replica *r, uint64_t index, bool by_anyone);
+
+/* disk_erasure.c */
+
+/* See group_store_erase(). A running erasure starts again. */
+void disk_erasure_start(struct disk_replica *r, uint64_t index);
+
+/* Returns when to call it again. */
+uint64_t disk_erasure_advance(struct disk_replica *r, uint64_t now_us);
+
+/* The flushed entry up to which the log must go now, or all zero. */
+struct raft_point disk_erasure_discard_point(const struct disk_replica *r);
 
 /* disk_stubs.c */
 

@@ -75,6 +75,12 @@ static bool is_needed(const struct disk_replica *r, uint64_t index, uint64_t kep
            (index > r->log_needed || archive_needs(r, index));
 }
 
+bool disk_retention_is_read(const struct disk_replica *r, uint64_t index, bool by_anyone)
+{
+    return disk_stubs_need(r, index) || index > r->log_needed || index > r->retention.advancing ||
+           (by_anyone && (index > r->retention.any || archive_needs(r, index)));
+}
+
 /* The search starts at the base and ends at the first needed segment, so its cost does not grow with the log. */
 struct raft_point disk_retention_discard_point(const struct disk_replica *r)
 {

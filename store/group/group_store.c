@@ -305,6 +305,14 @@ void group_store_compact(struct group_store *s)
             disk_replica_compact(r);
 }
 
+void group_store_erase(struct group_store *s, struct group_id group, uint64_t index)
+{
+    struct disk_replica *r = group_table_get(&s->replicas, group);
+
+    if (r != NULL && r->life == DISK_OPEN)
+        disk_erasure_start(r, index);
+}
+
 void group_store_shrink(struct group_store *s, struct group_id group, bool trimmed)
 {
     struct disk_replica *r = group_table_get(&s->replicas, group);
@@ -331,7 +339,8 @@ void group_store_stats(const struct group_store *s, struct group_store_stats *ou
         out->runs += r->rows->runs.runs;
         out->garbage_bytes += r->rows->runs.garbage_bytes;
         out->compaction.reclaimable_bytes += r->rows->reusable_bytes - r->rows->hole_bytes;
-        out->compaction.pending += r->rows->compaction.asked || r->rows->compaction.running;
+        out->compaction.pending += r->rows->compaction.asked || r->rows->compaction.running ||
+                                   r->erasure.stage != DISK_ERASURE_NONE;
     }
 }
 

@@ -101,6 +101,10 @@ void group_store_set_protocol(struct group_store *s, uint8_t protocol);
 /* Flush all open replicas, then compact each file that has enough free pages. */
 void group_store_compact(struct group_store *s);
 
+/* When the replica has applied the entry with this index, remove all rows that are deleted by then from its files, and its log up
+ * to there. It does nothing unless the replica is open. The statistics of the compaction show the progress and any failure. */
+void group_store_erase(struct group_store *s, struct group_id group, uint64_t index);
+
 /* A split has left garbage in this replica, which its leader may still be deleting. Compact the file now, and for a while at a
  * lower threshold. `trimmed`: it has lost half of its keys, which empties its pages by half and frees hardly any.
  * It does nothing if compaction runs only on request, or if the replica is not open. */

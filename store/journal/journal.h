@@ -130,6 +130,14 @@ enum journal_spares {
  * recycled or removed by journal_prepare(). */
 void journal_release(struct journal *j, uint64_t needed, enum journal_spares spares);
 
+/* Remove all present records from the disk. The journal first moves to a newly made segment. It deletes the older ones when they are
+ * released, and recycles none. For the thread that appends. */
+void journal_begin_erasure(struct journal *j);
+
+enum journal_erasure { JOURNAL_ERASURE_NONE, JOURNAL_ERASURE_MOVING, JOURNAL_ERASURE_DELETING };
+
+enum journal_erasure journal_erasure(struct journal *j);
+
 /* No replay will see a record up to this LSN. It is 0 until this run has removed or recycled a segment. */
 uint64_t journal_erased(const struct journal *j);
 

@@ -115,10 +115,21 @@ struct journal {
     bool dormant;                      /* see journal_activate(); only the loop writes it */
     uint64_t dormant_sequence;         /* of its small first segment, or 0 */
     bool have_reserve, full;
+    struct {
+        bool is_running;
+        bool has_old_reserve; /* it may once have been a segment */
+        uint64_t through;     /* the segments up to this one may hold old records */
+    } erasure;
     enum journal_spares spares;
     struct retired_list retained, released;
     struct journal_stats stats;
 };
+
+/* Must an erasure leave the current segment? With the lock held. */
+static inline bool journal_is_moving(const struct journal *j)
+{
+    return j->erasure.is_running && j->current.sequence <= j->erasure.through;
+}
 
 /* journal.c. All with the lock held. */
 

@@ -107,13 +107,18 @@ static bool has_too_many_spares(const struct journal *j)
            j->released.count > (j->spares == JOURNAL_SPARES_FEW ? SPARE_SEGMENTS : 0);
 }
 
+static bool is_recyclable(const struct journal *j, const struct retired *segment)
+{
+    return segment->bytes == j->conf.segment_bytes && segment->sequence > j->erasure.through;
+}
+
 /* Remove what is too much to keep for recycling, oldest first and each durably: a missing segment
  * between older and newer ones would be taken for damage. */
 static void remove_released(struct journal *j, const struct journal_leisure *leisure)
 {
     pthread_mutex_lock(&j->lock);
-    while (j->released.count > 0 && (has_too_many_spares(j) || j->full ||
-                                     j->released.items[0].bytes != j->conf.segment_bytes)) {
+    while (j->released.count > 0 &&
+           (has_too_many_spares(j) || j->full || !is_recyclable(j, &j->released.items[0]))) {
         struct retired old = list_take(&j->released, 0);
 
         pthread_mutex_unlock(&j->lock);
@@ -177,6 +182,7 @@ static void renew_reserve(struct journal *j)
     pthread_mutex_lock(&j->lock);
     j->reserve_bytes = size;
     j->have_reserve = true;
+    j->erasure.has_old_reserve |= old.sequence <= j->erasure.through;
     pthread_mutex_unlock(&j->lock);
 }
 
@@ -212,6 +218,46 @@ static bool needs_spares(const struct journal *j)
     return !j->dormant || j->full;
 }
 
+void journal_begin_erasure(struct journal *j)
+{
+    pthread_mutex_lock(&j->lock);
+    j->erasure.is_running = true;
+    j->erasure.has_old_reserve = j->have_reserve;
+    /* The next segment may be a recycled one. A dormant journal has written nothing in this run. */
+    j->erasure.through = j->dormant ? j->dormant_sequence - 1 : j->sequence + j->preparing;
+    pthread_cond_signal(&j->wake);
+    pthread_mutex_unlock(&j->lock);
+    j->conf.need_prepare(j->conf.arg);
+}
+
+enum journal_erasure journal_erasure(struct journal *j)
+{
+    pthread_mutex_lock(&j->lock);
+    enum journal_erasure stage = journal_is_moving(j)    ? JOURNAL_ERASURE_MOVING
+                                 : j->erasure.is_running ? JOURNAL_ERASURE_DELETING
+                                                         : JOURNAL_ERASURE_NONE;
+    pthread_mutex_unlock(&j->lock);
+    return stage;
+}
+
+static bool has_old_segment(const struct journal *j, const struct retired_list *list)
+{
+    for (uint32_t i = 0; i < list->count; i++)
+        if (list->items[i].sequence <= j->erasure.through)
+            return true;
+    return false;
+}
+
+/* Only the thread that deletes the segments knows that they are gone. */
+static void check_erasure(struct journal *j)
+{
+    pthread_mutex_lock(&j->lock);
+    j->erasure.is_running = j->erasure.is_running &&
+                            (journal_is_moving(j) || j->erasure.has_old_reserve ||
+                             has_old_segment(j, &j->retained) || has_old_segment(j, &j->released));
+    pthread_mutex_unlock(&j->lock);
+}
+
 int journal_prepare(struct journal *j, const struct journal_leisure *caller)
 {
     struct preparing preparing = {.journal = j, .caller = caller};
@@ -225,6 +271,8 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
 
     renew_reserve(j);
     pthread_mutex_lock(&j->lock);
+    if (j->erasure.has_old_reserve && !j->full) /* it is filled with zeros again */
+        j->have_reserve = j->erasure.has_old_reserve = false;
     next = needs_spares(j) && j->next.fd < 0 && !j->preparing;
     reserve = needs_spares(j) && !j->have_reserve;
     if (reserve) /* one that was made on a full disk may have been smaller */
@@ -233,7 +281,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
     bytes = j->next_bytes;
     if (next)
         j->preparing = true;
-    if (next && j->released.count > 0 && j->released.items[0].bytes == j->conf.segment_bytes) {
+    if (next && j->released.count > 0 && is_recyclable(j, &j->released.items[0])) {
         old = list_take(&j->released, 0);
         recycle = true;
     }
@@ -278,6 +326,7 @@ int journal_prepare(struct journal *j, const struct journal_leisure *caller)
         pthread_mutex_unlock(&j->lock);
         err = err == 0 ? rc : err;
     }
+    check_erasure(j);
     return err;
 }
 

@@ -172,6 +172,7 @@ static void claim_next(struct journal *j)
 static bool switch_segment(struct journal *j)
 {
     uint64_t need = journal_first_record(j);
+    bool is_early = journal_is_moving(j); /* an erasure must not enlarge an idle journal */
     struct journal_file old;
 
     j->share.needs_direct = true; /* a later checkpoint syncs only the new segment */
@@ -201,7 +202,8 @@ static bool switch_segment(struct journal *j)
     if (old.fd >= 0 && journal_retain(j, old.sequence, old.last_lsn, old.size) != 0)
         check_panic("no memory for the list of journal segments");
     j->current = j->next;
-    j->next_bytes = journal_grown_size(&j->conf, j->next_bytes);
+    j->next_bytes =
+        is_early ? journal_first_size(&j->conf) : journal_grown_size(&j->conf, j->next_bytes);
     j->next.fd = -1;
     pthread_mutex_unlock(&j->lock);
     journal_file_close(&old);
@@ -224,6 +226,21 @@ static void mark(struct journal *j)
         return;
     journal_append_locked(j, JOURNAL_MARK, 0, NULL, 0);
     journal_write_batch(j);
+}
+
+/* An erasure waits for the prepared segment, so that no write waits long for it. */
+static bool can_move(struct journal *j)
+{
+    return journal_is_moving(j) && j->current.fd >= 0 && j->next.fd >= 0 && !j->stuck &&
+           !j->stopping && !j->full && journal_batch_room(j, JOURNAL_RECORD + j->promised) == 0;
+}
+
+/* Leave a segment that is not full. The next one gets a synced record at once, because it may soon be the only one. */
+static bool move_early(struct journal *j)
+{
+    j->asked_lsn = journal_append_locked(j, JOURNAL_MARK, 0, NULL, 0);
+    j->stuck = true;
+    return switch_segment(j);
 }
 
 /* So long after the last sync there is to be another; 0: at once; UINT64_MAX: there is to be none. */
@@ -249,7 +266,7 @@ static bool sync_is_due(const struct journal *j)
 /* Wait until there is a segment to go to, a sync due, or the end. The lock is held. */
 static void wait_for_work(struct journal *j)
 {
-    while (!j->stuck && !j->stopping && !sync_is_due(j)) {
+    while (!j->stuck && !j->stopping && !sync_is_due(j) && !can_move(j)) {
         uint64_t most_us = j->share.client.file != 0 ? COMMIT_POLL_US : UINT64_MAX;
 
         if (j->conf.durability != STORE_NEVER && j->synced_lsn < j->written_lsn) {
@@ -318,6 +335,8 @@ void *journal_main(void *arg)
         wait_for_work(j);
         rest(j);
         await_next_batch(j);
+        if (can_move(j) && !(unstuck = move_early(j)))
+            goto out;
         if (j->stopping)
             go_on = false;
         while ((j->stuck || !go_on) && !journal_write_batch(j)) {

@@ -16,6 +16,10 @@ static atomic_bool is_allowed;
 /* The last choice of a file that shares. With one dictionary for all vnodes, a read finds it in the CPU's cache. */
 static thread_local uint64_t shared_id;
 
+/* It is odd during an erasure. The thread's shared_id is from that erasure or later. */
+static atomic_uint_fast64_t erasures;
+static thread_local uint64_t shared_erasure;
+
 void runs_allow_dictionaries(bool allows)
 {
     atomic_store_explicit(&is_allowed, allows, memory_order_relaxed);
@@ -98,6 +102,88 @@ int runs_check_dictionaries(struct runs_view *v)
     return (damaged[0] | damaged[1]) != 0 ? -ERR_CORRUPT : err;
 }
 
+/* Erasing. */
+
+void runs_begin_erasure(void)
+{
+    erasures = (erasures + 1) | 1;
+}
+
+void runs_end_erasure(void)
+{
+    erasures += erasures % 2;
+}
+
+bool packed_dictionary_is_distrusted(const struct runs_view *v, uint64_t id)
+{
+    for (int i = 0; id != 0 && i < RUNS_DICTIONARIES; i++)
+        if (v->distrust.ids[i] == id)
+            return true;
+    return false;
+}
+
+/* A trial has built the same dictionary from live values. */
+static void trust(struct runs_view *v, uint64_t id)
+{
+    for (int i = 0; i < RUNS_DICTIONARIES; i++)
+        if (v->distrust.ids[i] == id)
+            v->distrust.ids[i] = 0;
+}
+
+static bool may_share(const struct runs_view *v)
+{
+    const uint64_t erasure = erasures;
+
+    /* No trial may have run during the last erasure. */
+    if (shared_erasure != (erasure + 1) / 2)
+        shared_id = 0;
+    shared_erasure = (erasure + 1) / 2;
+    return erasure % 2 == 0 || v->distrust.erasure == erasure;
+}
+
+static int with_view(struct lmdb_env *e, int (*use)(struct runs_view *v))
+{
+    struct runs_view *v;
+
+    if (!lmdb_write_has(e, LMDB_RANGES))
+        return 0;
+    int err = lmdb_write_begin(e);
+
+    if (err != 0)
+        return err;
+    if ((err = runs_writer(e, &v)) == 0)
+        err = use(v);
+    lmdb_write_abort(e);
+    return err;
+}
+
+static int distrust(struct runs_view *v)
+{
+    v->distrust = (struct runs_distrust){.erasure = erasures};
+    for (int slot = 0; slot < RUNS_DICTIONARIES; slot++)
+        v->distrust.ids[slot] = v->state.dictionaries[slot].id;
+    packed_trainer_reset(v->trainer);
+    return 0;
+}
+
+static int confirm(struct runs_view *v)
+{
+    for (int slot = 0; slot < RUNS_DICTIONARIES; slot++)
+        if (packed_dictionary_is_distrusted(v, v->state.dictionaries[slot].id))
+            return -ERR_STALE;
+    return 0;
+}
+
+int runs_distrust_dictionaries(struct lmdb_env *e)
+{
+    return with_view(e, distrust);
+}
+
+int runs_confirm_replacement(struct lmdb_env *e)
+{
+    return with_view(e, confirm);
+}
+
 /* Choosing. */
 
 static int find_slot(const struct runs_edit *edit, uint64_t id)
@@ -123,6 +209,8 @@ int packed_dictionary_adopt(struct runs_edit *edit, struct dictionary d)
     ASSERT(d.id != 0 && edit->state.is_packed);
     int slot = find_slot(edit, d.id);
 
+    if (packed_dictionary_is_distrusted(edit->view, d.id))
+        return -1;
     if (slot >= 0)
         return slot;
     slot = may_have_dictionaries() ? find_slot(edit, 0) : -1;
@@ -139,7 +227,8 @@ void packed_dictionary_use_commonest(struct runs_edit *edit)
     int most = -1;
 
     for (int slot = 0; slot < RUNS_DICTIONARIES; slot++)
-        if (all[slot].id != 0 && (most < 0 || all[slot].ranges > all[most].ranges))
+        if (all[slot].id != 0 && !packed_dictionary_is_distrusted(edit->view, all[slot].id) &&
+            (most < 0 || all[slot].ranges > all[most].ranges))
             most = slot;
     /* Without it, the values only take more space. */
     if (most >= 0)
@@ -158,14 +247,17 @@ void packed_dictionary_prepare(struct runs_edit *edit, bool allows_new, bool sha
         packed_dictionary_use_commonest(edit);
     if (!t->is_due)
         return;
+    shares = shares && may_share(edit->view);
     struct dictionary stored[RUNS_DICTIONARIES];
     struct packed_candidates candidates = {.stored = stored,
                                            .allows_new = allows_new && find_slot(edit, 0) >= 0,
                                            .preferred = dictionary_find(shares ? shared_id : 0)};
 
     for (int slot = 0; slot < RUNS_DICTIONARIES; slot++)
-        candidates.stored_count += load_slot(edit, slot, &stored[candidates.stored_count]) == 0;
+        if (!packed_dictionary_is_distrusted(edit->view, edit->state.dictionaries[slot].id))
+            candidates.stored_count += load_slot(edit, slot, &stored[candidates.stored_count]) == 0;
     packed_plan_train(&edit->view->history, &candidates);
+    trust(edit->view, t->id);
     if (shares && t->id != 0)
         shared_id = dictionary_keep(packed_trainer_dictionary(t)).id;
 }

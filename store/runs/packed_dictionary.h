@@ -16,6 +16,9 @@ int packed_dictionary_read(struct run_source *s, const struct runs_dictionary *d
 int packed_dictionary_load(struct run_source *s, const struct runs_dictionary *d,
                            struct dictionary *out);
 
+/* See runs_distrust_dictionaries(). */
+bool packed_dictionary_is_distrusted(const struct runs_view *v, uint64_t id);
+
 /* The slot of this dictionary, which it takes if it is new. Negative if the file cannot have it. */
 int packed_dictionary_adopt(struct runs_edit *edit, struct dictionary d);
 

@@ -55,6 +55,14 @@ void packed_plan_train(struct packed_history *h, const struct packed_candidates 
         memset(h->failures, 0, sizeof h->failures);
 }
 
+void packed_plan_preview(struct packed_trainer *t, struct slice value)
+{
+    if (!packed_plan_covers(value.len))
+        return;
+    t->skipped_bytes = 0;
+    packed_trainer_sample(t, rest_of(value));
+}
+
 /* After some failures it tries only a sample of the similar values. So images do not keep the text among them from shrinking. */
 static struct stored_value try_compress(struct packed_history *h, struct slice value,
                                         bool is_random, struct dictionary d, struct buf *scratch)

@@ -27,6 +27,9 @@ static inline bool packed_plan_covers(size_t value_len)
 /* Run the trainer's trial. packed_plan_compress() does so itself if its caller has no candidates. */
 void packed_plan_train(struct packed_history *h, const struct packed_candidates *candidates);
 
+/* Sample a value that will be compressed later. After some 60 KiB of them a trial is due, so that even the first gets a dictionary. */
+void packed_plan_preview(struct packed_trainer *t, struct slice value);
+
 /* The stored bytes are in `scratch` if compression saves an eighth, and otherwise the value itself. */
 struct stored_value packed_plan_compress(struct packed_history *h, struct slice value,
                                          struct buf *scratch);

@@ -1,10 +1,11 @@
-/* Rewrites the values that were stored by an earlier release, or without compression. See runs_write.h. */
+/* Rewrites the values that were stored by an earlier release, without compression, or with a distrusted dictionary. See runs_write.h. */
 #include "store/runs/runs_write.h"
 
 #include "base/err.h"
+#include "store/runs/packed_dictionary.h"
 #include "store/runs/packed_plan.h"
 
-enum { STOP_EVERY = 256 };
+enum { STOP_EVERY = 256, SAMPLED_ROWS = 4096 };
 
 struct recoding {
     struct lmdb_env *env;
@@ -13,6 +14,7 @@ struct recoding {
     uint64_t version; /* of the transaction in which the cursor has moved */
     struct run_key key;
     uint64_t read_bytes;
+    bool replaces_dictionaries;
 };
 
 static bool may_shrink(const struct run_row *row)
@@ -22,6 +24,31 @@ static bool may_shrink(const struct run_row *row)
     if (row->kind == RUN_PACKED)
         return packed_value_decode(row->value, &p) != 0 || !p.is_compressed;
     return row->kind == RUN_LARGE || packed_plan_covers(row->value.len);
+}
+
+static bool is_distrusted(const struct runs_view *v, const struct run_row *row)
+{
+    struct packed_value p;
+
+    return row->kind == RUN_PACKED && packed_value_decode(row->value, &p) == 0 &&
+           p.has_dictionary && packed_dictionary_is_distrusted(v, v->state.dictionaries[p.slot].id);
+}
+
+/* Make a trial due with the values from the cursor on, so that even the first of them gets a new dictionary. */
+static int sample_ahead(struct recoding *r)
+{
+    struct runs_view *v = r->cursor.view;
+    struct slice key, value;
+    int rc = 0;
+
+    v->distrust.has_sampled = true;
+    for (int rows = 0; rc >= 0 && rows < SAMPLED_ROWS && !v->trainer->is_due; rows++) {
+        if (is_distrusted(v, run_merge_row(&r->cursor.merge)) &&
+            (rc = runs_value(&r->cursor, &value)) == 0)
+            packed_plan_preview(v->trainer, value);
+        rc = rc < 0 ? rc : runs_next(&r->cursor, &key);
+    }
+    return rc < 0 && rc != -ERR_NOTFOUND ? rc : runs_seek(&r->cursor, run_key_slice(&r->key), &key);
 }
 
 /* The batch may have begun another transaction, which ends the cursor. */
@@ -44,6 +71,8 @@ static int rewrite_row(struct recoding *r)
         return -ERR_AGAIN;
     int err = restore_cursor(r);
 
+    if (err == 0 && r->replaces_dictionaries && !r->cursor.view->distrust.has_sampled)
+        err = sample_ahead(r);
     if (err != 0)
         return err;
     residency_read_ahead(LIMIT_COLD_MISSES);
@@ -71,17 +100,21 @@ static int rewrite_rows(struct recoding *r, uint64_t limit)
             return -ERR_AGAIN;
         r->read_bytes +=
             run_row_bytes(key.len, row->value.len) * (rc == RUNS_DELETED ? STOP_EVERY : 1);
-        if (may_shrink(row) && (rc = rewrite_row(r)) != 0)
+        if ((r->replaces_dictionaries ? is_distrusted(r->cursor.view, row) : may_shrink(row)) &&
+            (rc = rewrite_row(r)) != 0)
             break;
     }
     return rc;
 }
 
-int runs_recode(struct lmdb_env *e, const struct runs_options *options, struct run_key *from,
-                uint64_t *bytes)
+/* -ERR_AGAIN: rows are left. */
+static int recode(struct lmdb_env *e, const struct runs_options *options,
+                  bool replaces_dictionaries, struct run_key *from, uint64_t *bytes)
 {
-    struct recoding r = {
-        .env = e, .cursor = {.table = LMDB_DATA, .stop_every = STOP_EVERY}, .key = *from};
+    struct recoding r = {.env = e,
+                         .cursor = {.table = LMDB_DATA, .stop_every = STOP_EVERY},
+                         .key = *from,
+                         .replaces_dictionaries = replaces_dictionaries};
     int err = runs_begin(&r.batch, e, options);
 
     if (err != 0)
@@ -91,12 +124,26 @@ int runs_recode(struct lmdb_env *e, const struct runs_options *options, struct r
         err = rewrite_rows(&r, options->batch_bytes);
     bool is_done = err == -ERR_NOTFOUND;
 
-    if (is_done)
+    if (is_done && !replaces_dictionaries)
         runs_mark_recoded(r.batch);
     err = runs_finish(r.batch, is_done || err == -ERR_AGAIN ? 0 : err);
     if (err != 0 || (err = lmdb_write_commit(e)) != 0)
         return err;
     *from = r.key;
     *bytes += r.read_bytes;
-    return 0;
+    return is_done ? 0 : -ERR_AGAIN;
+}
+
+int runs_recode(struct lmdb_env *e, const struct runs_options *options, struct run_key *from,
+                uint64_t *bytes)
+{
+    int err = recode(e, options, false, from, bytes);
+
+    return err == -ERR_AGAIN ? 0 : err;
+}
+
+int runs_replace_dictionaries(struct lmdb_env *e, const struct runs_options *options,
+                              struct run_key *from, uint64_t *bytes)
+{
+    return recode(e, options, true, from, bytes);
 }

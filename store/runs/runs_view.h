@@ -35,6 +35,11 @@ struct runs_view {
     struct runs_place costly;
 
     struct packed_history history; /* the writer's */
+    struct runs_distrust {
+        uint64_t ids[RUNS_DICTIONARIES]; /* see runs_distrust_dictionaries(); 0: none */
+        uint64_t erasure;                /* during which that was called */
+        bool has_sampled;
+    } distrust; /* the writer's */
 
     union {
         struct range_cache ranges; /* the reader's */

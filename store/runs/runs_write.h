@@ -108,6 +108,20 @@ int runs_release_pages(struct lmdb_env *e);
 int runs_recode(struct lmdb_env *e, const struct runs_options *options, struct run_key *from,
                 uint64_t *bytes);
 
+/* A dictionary may hold the text of deleted values. Outside of a transaction, these three steps remove those that a file has now:
+ *
+ * - After the first, no new row uses one of them, and the writer has forgotten its samples.
+ * - The second is like runs_recode(), for the values that use one. It returns -ERR_AGAIN until it has passed all rows.
+ * - After a runs_merge() of all ranges, the third returns 0, or -ERR_STALE if the file still has one. */
+int runs_distrust_dictionaries(struct lmdb_env *e);
+int runs_replace_dictionaries(struct lmdb_env *e, const struct runs_options *options,
+                              struct run_key *from, uint64_t *bytes);
+int runs_confirm_replacement(struct lmdb_env *e);
+
+/* For the whole process: while an erasure runs, only the files that have taken the first step since its start share dictionaries. */
+void runs_begin_erasure(void);
+void runs_end_erasure(void);
+
 /* Outside of a transaction: replace each damaged copy of a dictionary. A shortage is no error. -ERR_CORRUPT if both are lost. */
 int runs_repair_dictionaries(struct lmdb_env *e);
 

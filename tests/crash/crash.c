@@ -409,15 +409,17 @@ static void close_counting(struct store *s)
 
 static void compact_under_writes(struct store *s, struct rand *r, uint64_t *version)
 {
+    static unsigned requests;
     struct store_stats stats;
+    const bool erases = requests++ % 2 == 0;
 
-    store_compact(s);
+    (erases ? store_erase : store_compact)(s);
     for (int i = 0; store_stats(s, &stats), stats.compaction.pending > 0; i++) {
         if (i < 24 && i % 4 == 3) {
             write_group(s, r, version);
             store_flush(s, (uint32_t)rand_below(r, PARTITIONS), false);
         }
-        ahead_us += 100000;
+        ahead_us += i < 100 ? 100000 : 0; /* an erasure has a deadline */
         usleep(200);
         turn(s);
     }

@@ -93,10 +93,16 @@ static void note_sync(struct rig *r)
 
 static void compact_under_writes(struct rig *live)
 {
+    static unsigned requests;
     struct group_store_stats before, now;
 
     group_store_stats(live->store, &before);
-    group_store_compact(live->store);
+    if (requests++ % 2 == 0 && live->log_needed == UINT64_MAX) {
+        rig_apply(live, live->image.last);
+        group_store_erase(live->store, group_id(live->group), live->applied);
+    } else {
+        group_store_compact(live->store);
+    }
     for (int i = 0; group_store_stats(live->store, &now), now.compaction.pending > 0; i++) {
         if (i < 6 && i % 2 == 1) {
             rig_append(live, 3);

@@ -120,8 +120,11 @@ enum {
     ENGINE_COMPACT_FILE_BYTES,
     ENGINE_COMPACT_RECLAIMABLE_BYTES,
     ENGINE_COMPACT_RUN,
+    ENGINE_COMPACT_SET_ASIDE, /* entries of quarantine/ and superseded/ at the last erasure */
     ENGINE_COMPACT_FIELDS
 };
+
+enum engine_compact_verb { ENGINE_COMPACT_STATUS, ENGINE_COMPACT_START, ENGINE_COMPACT_ERASE };
 
 /* The stored scripts, functions and users. */
 struct engine_scripts {
@@ -296,8 +299,9 @@ struct engine {
     /* Have the supervisor stop the node. It keeps a copy of the client's socket until it exits. 0 or an error of channel_send(). */
     int (*shut_down)(void *arg, int socket);
 
-    /* Report on the compaction of this worker's files. start: ask for it first. */
-    void (*compact)(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]);
+    /* Report on the compaction of this worker's files. A verb other than STATUS starts it first. `indexes` is the argument of ERASE. */
+    void (*compact)(void *arg, enum engine_compact_verb verb, struct slice indexes,
+                    uint64_t fields[ENGINE_COMPACT_FIELDS]);
 
     /* The i-th configuration key with its value as text, for CONFIG GET; false past the end. With size 0, only its name. */
     bool (*config)(void *arg, unsigned i, const char **name, char *value, size_t size);

@@ -25,6 +25,9 @@ bool cmd_name_ok(struct slice name);
 /* CW.IMPORT GATE or CW.RESTORE GATE, with 5 arguments. `kind` is "import" or "restore". */
 enum call_result cmd_admin_gate(struct call *call, const char *kind);
 
+/* cmd_backup.c: send the read "NAME DATABASE n SHARD s arguments" to that shard's leader, as "NAME arguments". */
+enum call_result cmd_send_to_leader(struct call *call);
+
 /* Name the connection; replies the error and returns false if the name is not allowed. */
 bool cmd_set_name(struct call *call, struct slice name);
 

@@ -101,6 +101,11 @@ static enum call_result send_to_leader(struct call *call, uint32_t flags)
                          rc != 0 ? rc : data_request_add_command(request, argc, argv));
 }
 
+enum call_result cmd_send_to_leader(struct call *call)
+{
+    return cluster_is_ready(call) ? send_to_leader(call, 0) : CALL_DONE;
+}
+
 /* A page of a backup has two arguments, or four for a shard, and the first is a number. */
 static enum call_result back_up_database(struct call *call)
 {

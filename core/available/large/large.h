@@ -156,6 +156,11 @@ int large_patch_arrives(struct large *l, const struct object *patch);
 /* The store may have lost pages of large collections: check them all soon. */
 void large_scrub_pages(struct large *l);
 
+/* A leaf keeps a removed or replaced member while that edit is pending. Start a scrub that also applies all pending edits, and
+ * deletes the old pages. */
+void large_begin_erasure(struct large *l, uint64_t now_us);
+bool large_is_erasing(const struct large *l);
+
 /* The vnode has all writes that any primary of any data centre had made by this time, allowing for clock differences. */
 void large_note_synced(struct large *l, uint32_t partition, uint64_t synced_ms);
 

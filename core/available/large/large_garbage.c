@@ -356,6 +356,40 @@ void large_scrub_pages(struct large *l)
     page_cache_clear(&l->cache);
 }
 
+void large_begin_erasure(struct large *l, uint64_t now_us)
+{
+    large_scrub_pages(l);
+    l->scrub.due_us = now_us;
+    l->erasure = (struct large_erasure){.is_running = l->host.page_get != NULL, .began_us = now_us};
+}
+
+bool large_is_erasing(const struct large *l)
+{
+    return l->erasure.is_running;
+}
+
+/* Once for each key. l->own is its object. */
+static void force_edits(struct large_key *k)
+{
+    struct large_erasure *e = &k->l->erasure;
+
+    if (e->has_forced && position_compare(&e->forced, &k->store.owner) == 0)
+        return;
+    e->has_forced = k->edits_due = true;
+    e->forced = k->store.owner;
+    k->forced_siblings = k->l->own.sibling_count;
+}
+
+/* The pins from before the erasure keep old trees. */
+static bool delays_erasure(const struct large_key *k)
+{
+    const struct large *l = k->l;
+
+    return l->erasure.is_running &&
+           (k->edits_due || k->rewrite != NULL ||
+            (k->pins != NULL && l->now_us <= l->erasure.began_us + COORD_PIN_US));
+}
+
 /* These return 1 at the end of the ring, 0 or an error. */
 
 static int go_past(struct large_scrub *scrub, struct position pos)
@@ -378,7 +412,7 @@ static int scrub_key(struct large *l, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t 
 {
     struct large_scrub *scrub = &l->scrub;
     struct buf roots = {0};
-    size_t edit_bytes;
+    size_t edit_bytes = 0;
     int rc = large_load_own(l, &scrub->current);
 
     rc = rc != 0 ? rc : object_mergeable_trees(&l->own, &roots, &edit_bytes);
@@ -395,6 +429,8 @@ static int scrub_key(struct large *l, uint8_t (*keys)[COORD_PAGE_KEY], uint32_t 
         return large_must_wait(rc) ? rc : go_past(scrub, scrub->current);
     struct large_key *k = large_activate(l, &scrub->current);
 
+    if (k != NULL && l->erasure.is_running && edit_bytes > 0)
+        force_edits(k);
     for (uint32_t i = 0; i < count && memcmp(keys[i], keys[0], POSITION_BYTES) == 0; i++) {
         if (k == NULL ||
             !large_push(&k->garbage, (const void *)(keys[i] + POSITION_BYTES), slice_str("")))
@@ -443,11 +479,12 @@ void large_scrub_step(struct large *l)
 {
     struct large_scrub *scrub = &l->scrub;
     const struct large_key *k = large_find(l, &scrub->current);
-    int rc = k != NULL && k->garbage != NULL ? -ERR_BUSY : 0;
+    int rc = k != NULL && (k->garbage != NULL || delays_erasure(k)) ? -ERR_BUSY : 0;
     uint64_t keys = 0;
 
     if (l->env.view == NULL || l->env.view->epoch == 0 || l->env.view->self == RING_NO_OWNER) {
         scrub->due_us = l->now_us + SCRUB_REST_US;
+        l->erasure.is_running = false;
         return;
     }
     if (!scrub->running)
@@ -470,7 +507,7 @@ void large_scrub_step(struct large *l)
     uint64_t rest_us = scrub->full ? 0 : 10 * (l->now_us - scrub->began_us);
 
     rest_us -= min_u64(rest_us, scrub->dead_keys * SCRUB_DEAD_US);
-    scrub->running = false;
+    scrub->running = l->erasure.is_running = false;
     scrub->due_us = scrub->found ? l->now_us + max_u64(rest_us, SCRUB_REST_US) : UINT64_MAX;
     if (scrub->full)
         scrub->full_due_us = l->now_us + SCRUB_FULL_US;

@@ -66,8 +66,9 @@ struct large_key {
     struct large_pin *pins;
     struct large_page *garbage; /* pages that may be unreachable */
 
-    bool edits_due;   /* in some sibling, perhaps */
-    bool join_wanted; /* a request cannot do without */
+    bool edits_due;           /* in some sibling, perhaps */
+    bool join_wanted;         /* a request cannot do without */
+    uint32_t forced_siblings; /* so many more get their edits applied, however few those are */
     enum large_release release;
     uint64_t join_us; /* when to look at concurrent siblings; 0: never */
     struct large_rewrite *rewrite;
@@ -131,6 +132,11 @@ struct large {
     struct large_jobs jobs;
     uint64_t synced_ms[LIMIT_PARTITIONS]; /* see large_note_synced() */
     struct large_scrub scrub;
+    struct large_erasure {
+        bool is_running, has_forced;
+        struct position forced; /* the last key whose edits it has had applied */
+        uint64_t began_us;
+    } erasure;
     struct page_cache cache;
     struct {
         struct buf object; /* the last that large_command_try() has decoded; empty: none */

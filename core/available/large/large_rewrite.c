@@ -152,7 +152,7 @@ static bool find_due_sibling(const struct large_key *k, const struct object *o, 
 {
     for (size_t cursor = 0, bytes; object_next(o, &cursor, s);)
         if (s->flags & SIBLING_MERGEABLE && mergeable_peek_trees(s->value, NULL, &bytes) == 0 &&
-            mergeable_edits_are_due(&k->store, bytes))
+            (mergeable_edits_are_due(&k->store, bytes) || (bytes > 0 && k->forced_siblings > 0)))
             return true;
     return false;
 }
@@ -184,6 +184,7 @@ static int begin(struct large_key *k, struct object *own)
     } else {
         mergeable_defer_edits(&w->state, s.value, &w->edits);
         w->dot = s.dot;
+        k->forced_siblings -= k->forced_siblings > 0;
     }
     w->state.store = &k->store;
     return w->state.error;
@@ -205,6 +206,7 @@ static int begin_if_needed(struct large_key *k)
     k->edits_due = false;
     if (find_due_sibling(k, own, &(struct sibling){0}))
         return begin(k, own);
+    k->forced_siblings = 0;
     if (!join_is_due(k))
         return 0;
     if ((own->sibling_count > 1 || k->release != LARGE_RELEASE_NONE ||
@@ -345,6 +347,8 @@ int large_rewrite_step(struct large_key *k)
         return rc;
     large_rewrite_end(k);
     k->wakes = true;
+    k->forced_siblings = rc < 0 ? 0 : k->forced_siblings;
+    k->edits_due |= k->forced_siblings > 0;
     if (rc == -ERR_CORRUPT)
         large_note_damage(k->l, &k->store.owner);
     if (rc < 0) {

@@ -519,7 +519,7 @@ bool data_change_load(struct data_txn *txn, uint64_t revision, struct buf *out, 
     return txn->error == 0;
 }
 
-bool data_change_trim(struct data_txn *txn, uint32_t most)
+bool data_change_trim_through(struct data_txn *txn, uint32_t most, uint64_t revision)
 {
     bool is_short = txn->keyspace->leader != NULL && txn->keyspace->leader->space >= SPACE_SHORT;
     uint64_t retention = data_txn_settings(txn).change_retention, rows = 0;
@@ -540,7 +540,7 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
         retention = retention / SHORT_SHARE < SHORT_BYTES ? retention / SHORT_SHARE : SHORT_BYTES;
     if (is_short && txn->keyspace->leader->space == SPACE_EXHAUSTED)
         retention = 0;
-    if (state->changes_bytes <= retention)
+    if (state->changes_bytes <= retention && state->changes_floor >= revision)
         return false;
     struct slice prefix = data_row_space(&key, DATA_SPACE_CHANGES);
 
@@ -555,8 +555,9 @@ bool data_change_trim(struct data_txn *txn, uint32_t most)
          * goes, because the pins of the others would no longer hold. */
         state->changes_bytes = max_u64(state->changes_bytes, bytes + more);
         /* The retention is a minimum. While space is short, it is a maximum. */
-        if (txn->error != 0 || (is_short ? state->changes_bytes <= retention
-                                         : state->changes_bytes - bytes < retention))
+        if (txn->error != 0 || (old[count].revision > revision &&
+                                (is_short ? state->changes_bytes <= retention
+                                          : state->changes_bytes - bytes < retention)))
             break;
         state->changes_bytes -= bytes;
         txn->reclaimed_bytes += old[count].bytes;

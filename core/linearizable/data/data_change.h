@@ -195,7 +195,12 @@ int data_change_store_whole(const struct data_keyspace *keyspace, struct slice s
  * DATA_EFFECT_SEGMENT, which takes the segment's strings from the entry's head rows. 0 or -ERR_NOMEM. */
 int data_change_share(struct slice segment, struct buf *effects, size_t start);
 
-/* A background step, like data_reclaim_step(): delete the oldest segments beyond the retention. */
-bool data_change_trim(struct data_txn *txn, uint32_t most);
+/* A background step, like data_reclaim_step(): delete the oldest segments beyond the retention, and all that end at or before `revision`. */
+bool data_change_trim_through(struct data_txn *txn, uint32_t most, uint64_t revision);
+
+static inline bool data_change_trim(struct data_txn *txn, uint32_t most)
+{
+    return data_change_trim_through(txn, most, 0);
+}
 
 #endif

@@ -1,5 +1,6 @@
 /* Connects the layers of a group set, and passes the host's events to them. */
 #include "core/linearizable/copy/group_backup.h"
+#include "core/linearizable/copy/group_erasure.h"
 #include "core/linearizable/dispatch/group_dispatch_impl.h"
 
 #include <stdlib.h>
@@ -31,6 +32,13 @@ static void on_control_reply(struct group_set *s, struct group_id group, uint64_
         shard_on_reply(s, token, status, reply);
 }
 
+static bool run_command(struct group_batch *b, struct data_txn *txn, uint32_t argc,
+                        const struct slice *argv, struct resp_out *reply)
+{
+    return group_backup_run(b, txn, argc, argv, reply) ||
+           group_erasure_run(b, txn, argc, argv, reply);
+}
+
 static const struct group_hooks hooks = {
     .observer = {.batch_started = shard_lead_on_batch_started,
                  .batch_ended = on_batch_ended,
@@ -46,7 +54,7 @@ static const struct group_hooks hooks = {
                .request_ending = shard_reroute_on_request_ending,
                .move_waiter = shard_route_move_waiter,
                .control_reply = on_control_reply},
-    .command = group_backup_run,
+    .command = run_command,
     .lead_bytes = sizeof(struct shard_lead),
     .session_bytes = sizeof(struct shard_session),
 };

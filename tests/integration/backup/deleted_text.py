@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
-"""The text of deleted values is in no later backup."""
+"""The text of deleted values is in no later backup, and after `clockwise compact` in no file of the node."""
 import ctypes
 import json
 import random
 import struct
+import subprocess
 from pathlib import Path
 
-from lib import Cluster, case, equal, eventually, finish
+from lib import BUILD, Cluster, Error, case, despite_deletions, equal, eventually, finish
 from lib_backup import path, run, tool, write
 
 OPTIONS = ["partitions=8", "databases=2", "request_timeout=60s", "flush_age=1s"]
@@ -27,6 +28,13 @@ LIVE = {key: value for key, value in ORDERS.items() if SECRET not in value}
 source = Cluster(nodes=1, workers=1, options=OPTIONS)
 target = Cluster(nodes=1, workers=1, options=OPTIONS)
 FROM, TO = source.port(1), target.port(1)
+
+
+def admin(port: int, *words: str, status: int = 0) -> str:
+    done = subprocess.run([Path(BUILD, "clockwise"), "-p", str(port), *words], capture_output=True, text=True,
+                          timeout=300)
+    equal(done.returncode, status, done.stderr)
+    return done.stderr
 
 
 def files_with(text: bytes, folder: str, pattern: str = "*") -> list[str]:
@@ -81,6 +89,67 @@ def so_has_the_full_copy_of_an_archive() -> None:
     plain = plain_bytes(path("archive"))
     equal([SECRET in plain, MAGIC in plain], [False, True])
     restore_and_check("archive")
+
+
+def erase_and_check(cluster: Cluster, k: int) -> None:
+    assert files_with(SECRET, cluster.data_dir(k))
+    admin(cluster.port(k), "compact")
+    equal(despite_deletions(lambda: files_with(SECRET, cluster.data_dir(k))), [])
+
+
+@case
+def a_compaction_for_space_keeps_the_change_stream() -> None:
+    admin(FROM, "compact", "--space-only")
+    assert not isinstance(run(FROM, 1, [("CW.CHANGES", 0, "COUNT", 1)])[0], Error)
+
+
+@case
+def a_compaction_erases_the_text_and_builds_new_dictionaries() -> None:
+    erase_and_check(source, 1)
+    equal(len(files_with(MAGIC, source.data_dir(1), "data.mdb")), 2)
+    assert str(run(FROM, 1, [("CW.CHANGES", 0)])[0]).startswith("COMPACTED")
+    source.run("kill", 1)
+    source.run("start", 1)
+    admin(FROM, "wait", "--timeout", "200")
+    check_values(FROM)
+
+
+@case
+def each_node_of_a_cluster_erases_values_of_all_types_and_logged_replies() -> None:
+    cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "segment_size=1mb"])
+    port = cluster.port(1)
+    admin(port, "wait", "--timeout", "200")
+    admin(port, "database", "shard", "1", "2")
+    noise = [dice.randbytes(300) + SECRET for _ in range(300)]
+    for db in DATABASES:
+        write(port, db, [("SET", f"filler{i % 8}", dice.randbytes(20000) + SECRET) for i in range(200)])
+        write(port, db, [("SET", "short", SECRET), ("SET", "popped", SECRET), ("SET", "replaced", SECRET),
+                         ("HSET", "small", "kept", 1, "gone", SECRET), ("SADD", "set", *noise),
+                         ("HSET", "hash", *(word for pair in enumerate(noise) for word in pair))])
+    write(port, 1, [("RPUSH", "list", *noise, "kept"), ("XADD", "stream", "1-1", "f", SECRET),
+                    ("XADD", "stream", "1-2", "f", "kept"), ("LTRIM", "list", -1, -1), ("XDEL", "stream", "1-1")])
+    for db in DATABASES:
+        write(port, db, [("DEL", *(f"filler{i}" for i in range(8)), "short", "set"), ("SET", "replaced", "new"),
+                         ("HDEL", "small", "gone"), ("HDEL", "hash", *range(1, 300)), ("HSET", "hash", 0, "new"),
+                         ("GETDEL", "popped")])
+    admin(port, "wait", "--timeout", "200")
+    for k in (1, 2, 3):
+        erase_and_check(cluster, k)
+    for k in (1, 2, 3):
+        cluster.run("kill", k)
+    for k in (1, 2, 3):
+        cluster.run("start", k)
+    admin(port, "wait", "--timeout", "200")
+    for db in DATABASES:
+        equal(run(port, db, [("GET", "replaced"), ("HGETALL", "small"), ("HGETALL", "hash"), ("GET", "popped")]),
+              [b"new", [b"kept", b"1"], [b"0", b"new"], None])
+    cluster.destroy()
+
+
+@case
+def a_compaction_fails_while_the_node_has_files_that_it_has_set_aside() -> None:
+    Path(target.data_dir(1), "quarantine", "vnode").mkdir(parents=True)
+    assert "quarantine" in admin(TO, "compact", status=1)
 
 
 @case

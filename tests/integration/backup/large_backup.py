@@ -193,7 +193,8 @@ def the_files_of_a_stopped_node_are_saved_and_a_lost_page_needs_allow_partial() 
     needle = b"a value in the page that is lost"
     write(FROM, 0, [("HSET", "hash", "needle", needle)] + adding("HSET", "hash", range(300)))
     want = contents(FROM)
-    subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(FROM), "compact"], check=True, capture_output=True)
+    subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(FROM), "compact", "--space-only"], check=True,
+                   capture_output=True)
     source.run("stop", 1)
     tool(FROM, "backup", "--data-dir", source.data_dir(1), path("files"))
     same(restored("files"), want)

@@ -36,7 +36,7 @@ def flush():
     for k in NODES:
         # A compaction flushes only the replicas that have a file.
         eventually("the first flush", lambda: counter(cluster, k, "group_flushes") > 0)
-        tool(k, "compact")
+        tool(k, "compact", "--space-only")
 
 
 def assert_intact():

@@ -104,7 +104,7 @@ def a_hung_read_costs_only_the_requests_for_its_page():
     until("the first scrub has ended", lambda: "verified every record" in cluster.log(1))
     for db in (0, 1):
         equal(set(pipeline(db, [("SET", key, value(key)) for key in KEYS])), {"OK"})
-    tool("compact")
+    tool("compact", "--space-only")
     for db in (0, 1):
         span = block_of(db, KEYS[7])
         with fault("hang", span):

@@ -49,7 +49,7 @@ def info(k, name):
 
 def flush(nodes=(1, 2)):
     for k in nodes:
-        tool(k, "compact")
+        tool(k, "compact", "--space-only")
 
 
 def costs(nodes):

@@ -44,7 +44,7 @@ def tool(k, *words):
 def write(version):
     """Through node 1, and into its files."""
     ask(1, [("SET", key, value(version, key)) for key in KEYS])
-    tool(1, "compact")
+    tool(1, "compact", "--space-only")
 
 
 def arrives(k, version, keys=KEYS):
@@ -102,7 +102,7 @@ def explain_reads_both_replicas():
 
 @case
 def hints_expire_and_repairs_bring_their_writes():
-    tool(2, "compact")
+    tool(2, "compact", "--space-only")
     cluster.run("stop", 2)
     write(4)
     set_hint_age(1, "1s")
@@ -129,7 +129,7 @@ def a_backup_is_restored_after_flushdb():
     ask(1, [("FLUSHDB",)])
     for k in (1, 2):
         eventually("the database is empty", lambda: ask(k, [("EXISTS", *KEYS)]) == [0])
-        tool(k, "compact")
+        tool(k, "compact", "--space-only")
     tool(1, "restore", cluster.dir + "/backup")
     arrives(1, 4)
     arrives(2, 4)
@@ -145,7 +145,7 @@ def values_expire_and_their_tombstones_are_collected_and_their_files_compacted()
                lambda: sum(counter(k, "store_tombstones_purged") for k in (1, 2)) >= len(KEYS))
     for k in (1, 2):
         set_hint_age(k, "1h")
-    tool(1, "compact")
+    tool(1, "compact", "--space-only")
     assert "compacted its file" in cluster.log(1)
     arrives(1, 4)
 

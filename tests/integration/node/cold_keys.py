@@ -51,8 +51,8 @@ def scans_read_no_values():
     for string, hash_key in zip(STRINGS, HASHES):
         equal(pipeline([("SET", string, VALUE, "EXAT", EXPIRY), ("HSET", hash_key, "f", VALUE)]), ["OK", 1])
     for k in NODES:
-        subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(k)), "compact"], check=True,
-                       capture_output=True, timeout=300)
+        subprocess.run([os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(k)), "compact", "--space-only"],
+                       check=True, capture_output=True, timeout=300)
     equal(call("DBSIZE"), len(KEYS))
     equal(sorted(call("KEYS", "*")), sorted(KEYS))
     equal(sorted(call("SCAN", 0, "COUNT", 10000, "TYPE", "hash")[1]), sorted(HASHES))

@@ -69,7 +69,7 @@ def fill_and_evict() -> None:
             for name in CASES:
                 equal(r.pipeline([("SET", key, value(key)) for key in keys_of(name)]), ["OK"] * KEYS)
     for node in NODES:
-        flush = [os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(node)), "compact"]
+        flush = [os.path.join(BUILD, "clockwise"), "-p", str(cluster.port(node)), "compact", "--space-only"]
         subprocess.run(flush, check=True, capture_output=True, timeout=120)
     for path in glob.glob(cluster.dir + "/**/data.mdb", recursive=True):
         with contextlib.suppress(FileNotFoundError), open(path, "rb") as f:

@@ -582,7 +582,10 @@ static inline int lone_config_set(void *arg, const struct engine_setting *pairs,
     return -ERR_NOTFOUND;
 }
 
-static inline void lone_compact(void *arg, bool start, uint64_t fields[ENGINE_COMPACT_FIELDS]) {}
+static inline void lone_compact(void *arg, enum engine_compact_verb verb, struct slice indexes,
+                                uint64_t fields[ENGINE_COMPACT_FIELDS])
+{
+}
 
 /* NOLINTEND(bugprone-reserved-identifier) */
 

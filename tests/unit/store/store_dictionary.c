@@ -79,6 +79,39 @@ static void changed_data_soon_gets_another_and_the_old_one_goes_with_its_rows(vo
     assert_int_equal(dictionaries(), 1);
 }
 
+static void an_erasure_replaces_the_dictionary_also_under_writes(void **state)
+{
+    (void)state;
+    use_dictionaries(UINT32_MAX, 1);
+    struct table *t = add_table(LMDB_DATA, KEYS_SEQUENTIAL, KEYS, LEN);
+    struct run_key from = {0};
+    uint32_t added = 2 * MEGABYTE_ROWS;
+    int err;
+
+    kit.options.shares_dictionaries = true;
+    write_rows(t, 0, added);
+    const uint64_t old = newest_view()->state.dictionaries[0].id;
+    const uint64_t saved = runs_measure(kit.env).saved_bytes;
+
+    runs_begin_erasure();
+    assert_int_equal(runs_distrust_dictionaries(kit.env), 0);
+    assert_int_equal(runs_confirm_replacement(kit.env), -ERR_STALE);
+    kit.options.batch_bytes = 256 << 10;
+    for (; (err = runs_replace_dictionaries(kit.env, &kit.options, &from, &(uint64_t){0})) ==
+           -ERR_AGAIN;
+         added += 5)
+        write_rows(t, added, 5);
+    assert_int_equal(err, 0);
+    for (struct runs_place place = {0}; place.table == LMDB_DATA;)
+        assert_int_equal(runs_merge(kit.env, &kit.options, &place, &(uint64_t){0}), 0);
+    assert_int_equal(runs_confirm_replacement(kit.env), 0);
+    runs_end_erasure();
+    assert_in_range(dictionaries(), 1, 2);
+    for (int slot = 0; slot < RUNS_DICTIONARIES; slot++)
+        assert_int_not_equal(newest_view()->state.dictionaries[slot].id, old);
+    assert_in_range(runs_measure(kit.env).saved_bytes, saved * 9 / 10, UINT64_MAX);
+}
+
 static uint64_t dictionary_of_new_file(bool shares, uint32_t first_version)
 {
     assert_true(tear_down(NULL) == 0 && set_up(NULL) == 0);
@@ -149,6 +182,7 @@ int main(void)
         TEST(no_file_gets_one_against_the_protocol_the_setting_or_a_full_disk),
         TEST(values_that_have_nothing_in_common_get_none),
         TEST(changed_data_soon_gets_another_and_the_old_one_goes_with_its_rows),
+        TEST(an_erasure_replaces_the_dictionary_also_under_writes),
         TEST(only_the_files_of_one_database_share_a_dictionary),
         TEST(a_tool_gets_a_dictionary_without_a_file),
         TEST(a_dictionary_has_no_text_that_only_one_value_has),

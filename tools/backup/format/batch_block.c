@@ -23,6 +23,17 @@ void batch_block_add(struct row_batch_writer *w, enum batch_block_kind kind,
     row_batch_add(w, slice_of(key + 3, 5), value);
 }
 
+/* A restore would keep the first values of each file without a dictionary. */
+static void preview_rows(struct packed_trainer *trainer, struct row_batch batch,
+                         struct buf *scratch)
+{
+    struct stored_value value;
+
+    for (struct slice key, plain; !trainer->is_due && row_batch_next(&batch, &key, &value);)
+        if (value.dictionary.id != 0 && stored_value_expand(&value, scratch, &plain) == 0)
+            packed_plan_preview(trainer, plain);
+}
+
 static int recode_rows(struct packed_history *history, struct row_batch batch, struct buf *out)
 {
     struct buf expanded = {0}, compressed = {0};
@@ -30,6 +41,8 @@ static int recode_rows(struct packed_history *history, struct row_batch batch, s
     struct stored_value value;
     int rc = 0;
 
+    if (!history->trainer->has_chosen)
+        preview_rows(history->trainer, batch, &expanded);
     row_batch_begin(&writer, out);
     for (struct slice key, plain; row_batch_next(&batch, &key, &value);) {
         if (value.dictionary.id != 0) {

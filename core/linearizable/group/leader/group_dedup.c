@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/number.h"
+#include "core/linearizable/data/data_txn.h"
 #include "core/planted.h"
 
 enum { ROW_TABLE = DATA_ROW_HOST, ROW_SESSION, ROW_RUN, ROW_WAITER };
@@ -39,15 +40,23 @@ static int decode_numbers(struct slice value, uint64_t *numbers, unsigned count)
     return 0;
 }
 
-static int put_numbers(struct group_rows *rows, struct slice key, const uint64_t *numbers,
-                       unsigned count)
+static struct slice encode_numbers(const uint64_t *numbers, unsigned count,
+                                   uint8_t bytes[SESSION_NUMBERS * VARINT_MAX])
 {
-    uint8_t bytes[SESSION_NUMBERS * VARINT_MAX], *p = bytes;
+    uint8_t *p = bytes;
 
     ASSERT(count <= SESSION_NUMBERS);
     for (unsigned i = 0; i < count; i++)
         p = varint_store(p, numbers[i]);
-    return group_rows_put(rows, key, slice_of(bytes, (size_t)(p - bytes)));
+    return slice_of(bytes, (size_t)(p - bytes));
+}
+
+static int put_numbers(struct group_rows *rows, struct slice key, const uint64_t *numbers,
+                       unsigned count)
+{
+    uint8_t bytes[SESSION_NUMBERS * VARINT_MAX];
+
+    return group_rows_put(rows, key, encode_numbers(numbers, count, bytes));
 }
 
 static int decode_session(uint64_t session_id, struct slice value, struct group_dedup *dedup)
@@ -301,4 +310,44 @@ int group_dedup_store(struct group_rows *rows, struct group_dedup *dedup, struct
         rows, session_key(&key, ROW_SESSION, dedup->session_id),
         (uint64_t[]){dedup->done, dedup->term, dedup->time_ms, dedup->first_run, dedup->next_run},
         SESSION_NUMBERS);
+}
+
+/* All runs go at once. The last pieces of a large reply would otherwise pass for the whole. */
+static void drop_runs(struct data_txn *txn, struct group_dedup d)
+{
+    uint8_t bytes[SESSION_NUMBERS * VARINT_MAX];
+    struct data_row_key key;
+
+    while (d.first_run < d.next_run)
+        data_txn_delete(txn, run_key(&key, d.session_id, d.first_run++));
+    const struct slice value = encode_numbers(
+        (uint64_t[]){d.done, d.term, d.time_ms, d.first_run, d.next_run}, SESSION_NUMBERS, bytes);
+
+    data_txn_put(txn, session_key(&key, ROW_SESSION, d.session_id), &value, 1);
+}
+
+bool group_dedup_drop_idle(struct data_txn *txn, uint64_t time_ms, uint32_t most)
+{
+    struct data_row_key space, from;
+    const struct slice prefix = data_row_space(&space, ROW_SESSION);
+    struct group_dedup d;
+    struct data_row row;
+
+    for (bool more = data_txn_seek(txn, prefix, prefix, &row); more;) {
+        if (row.key.len != 9 || decode_session(load_be64(row.key.data + 1), row.value, &d) != 0) {
+            data_txn_fail(txn, -ERR_CORRUPT);
+            return false;
+        }
+        if (d.first_run == d.next_run || d.time_ms > time_ms) {
+            more = data_txn_next(txn, prefix, &row);
+            continue;
+        }
+        drop_runs(txn, d);
+        if (d.next_run - d.first_run >= most)
+            return true;
+        most -= (uint32_t)(d.next_run - d.first_run);
+        /* The changes have moved the cursor. */
+        more = data_txn_seek(txn, prefix, session_key(&from, ROW_SESSION, d.session_id), &row);
+    }
+    return false;
 }

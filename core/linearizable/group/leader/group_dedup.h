@@ -92,4 +92,10 @@ void group_dedup_trim(struct buf *run, uint64_t floor);
 int group_dedup_store(struct group_rows *rows, struct group_dedup *dedup, struct buf *run,
                       const struct group_dedup_plan *plan);
 
+/* A background step, like data_reclaim_step(): delete the runs of the sessions that have not written since this time. A session's
+ * last replies otherwise stay for ever, and may hold deleted values. Its row stays, so a late repetition gets UNKNOWN, and does not
+ * take effect again. */
+struct data_txn;
+bool group_dedup_drop_idle(struct data_txn *txn, uint64_t time_ms, uint32_t most);
+
 #endif

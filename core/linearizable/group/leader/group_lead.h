@@ -111,6 +111,16 @@ struct group_debt {
     uint64_t cold;    /* the share that has arisen while the steps waited for the disk */
 };
 
+/* In this time, a reader of the change stream gets the last changes, and a forwarder its last replies. */
+constexpr uint64_t GROUP_ERASURE_GRACE_MS = 2000;
+
+/* See core/linearizable/copy/group_erasure.h. */
+struct group_erasure {
+    uint64_t revision; /* 0: none was requested */
+    uint64_t due_ms;
+    bool is_swept;
+};
+
 /* A replica's state as the leader of one term. */
 struct group_lead {
     uint64_t era, term;
@@ -129,6 +139,7 @@ struct group_lead {
     uint64_t retry_ms;                  /* no batch starts before this time */
     uint64_t sweep_due_ms, sweep_index; /* the next sweep also waits for this entry to be applied */
     struct group_debt debt;
+    struct group_erasure erasure;
     uint64_t throttled_until_ms; /* requests wait for disk space until then; 0: there is no need */
     uint64_t
         sync_due_ms; /* unless it is 0 or `must_sync` is set, the next sync may wait until then */

@@ -201,6 +201,8 @@ struct round {
     bool has_garbage; /* a job has left some, or cannot tell yet */
     bool is_trimming; /* a split's foreign keys are left */
     bool gave_up;     /* a step has, among deleted rows */
+    bool has_failed;  /* a step has, for another reason than cold rows */
+    bool has_erased;  /* the stream and the replies have nothing more for lead->erasure */
     uint64_t lease_deadline_ms;
 };
 
@@ -257,8 +259,17 @@ static bool keeps_garbage(const struct data_txn *txn)
 
 static uint64_t trim_changes(struct round *round, struct data_txn *txn, uint32_t most)
 {
-    if (keeps_garbage(txn) || !data_change_trim(txn, most))
+    const struct group_batch *b = round->batch;
+    const struct group_erasure *e = &b->lead->erasure;
+    const bool erases = e->revision != 0 && !e->is_swept && b->set->now_ms >= e->due_ms;
+
+    if (keeps_garbage(txn))
         return GROUP_NEVER;
+    if (!data_change_trim_through(txn, most, erases ? e->revision : 0) &&
+        !(erases && group_dedup_drop_idle(txn, b->time_ms - GROUP_ERASURE_GRACE_MS, most))) {
+        round->has_erased = erases;
+        return GROUP_NEVER;
+    }
     round->has_garbage = true;
     return 0;
 }
@@ -322,6 +333,7 @@ static uint64_t run_job(struct round *round, enum group_job job)
         if (!GROUP_BUG(SHARD_QUOTA_REPORTS_UNDONE))
             l->data.quota.evict_bytes = evict_bytes;
         round->gave_up |= txn.error == -ERR_AGAIN;
+        round->has_failed |= txn.error != -ERR_COLD;
         /* A disk that has no room for the step, or cannot read its rows, must not stop the requests. */
         if (txn.error != -ERR_COLD)
             return SWEEP_AT_LEAST_MS;
@@ -356,6 +368,8 @@ uint64_t group_sweep(struct group_batch *b)
         /* Without garbage the debt ends, because a database may grow. */
         if (l->debt.work == 0 || !round.has_garbage)
             l->debt = (struct group_debt){0};
+        l->erasure.is_swept |= round.has_erased && !round.has_garbage && !round.has_failed &&
+                               delay_ms > 0 && b->error == 0;
         if (delay_ms > 0 || b->error != 0)
             return delay_ms;
     }
