@@ -3,7 +3,6 @@
 
 #include "base/number.h"
 #include "core/linearizable/data/data_call.h"
-#include "core/linearizable/group/leader/group_batch.h"
 
 bool group_erasure_run(struct group_batch *b, struct data_txn *txn, uint32_t argc,
                        const struct slice *argv, struct resp_out *reply)
