@@ -60,6 +60,10 @@
 #define PROTOCOL_NAMED_DELETIONS 11
 /* The first version in which a replica that is opened asks the other nodes for a later era. */
 #define PROTOCOL_ERA_CHECK 11
+/* The first version in which a single node can start an era under the same number, and the state row records that. */
+#define PROTOCOL_ERA_STEPS 11
+/* The first version in which CW.COPIES has the option UNSYNCED. */
+#define PROTOCOL_UNSYNCED_COPIES 11
 
 struct protocol_range {
     uint8_t oldest, newest;
