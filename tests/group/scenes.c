@@ -344,8 +344,6 @@ static void storm_everysec(void)
     p->faults = faults_named("power cut") | faults_named("power cut of all nodes") |
                 faults_named("killed worker") | faults_named("false link-down notice");
     p->loss = p->duplicates = p->delays = p->aimed = 5;
-    /* The history knows an entry as committed once it is applied, so no fault may come between its reply and that. */
-    p->slice_bytes = 0;
     p->sync_ms = 20;
     p->fault_ms = 700;
 }
