@@ -51,7 +51,21 @@ def with_all_nodes_there_every_quorum_is_met():
     refused("ERR", "CW.GET", KEY, "PR", 0)
     refused("ERR", "CW.PUT", KEY, "x", "DW", 9)
     refused("ERR an ID must not be empty", "CW.PUT", KEY, "x", "ID", "")
-    refused("NOQUORUM need PW=4", "CW.PUT", KEY, "x", "PW", 4, "TIMEOUT", 1500)
+
+
+@case
+def a_quorum_above_the_replicas_of_the_key_is_refused_and_writes_nothing():
+    for key, replicas in (("too many", 3), ("lone:too many", 1)):
+        one("SET", key, "kept", "W", replicas)
+        for command, options in ((("CW.PUT", key, "x"), ("W", "PW", "DW")), (("CW.DEL", key), ("W", "PW", "DW")),
+                                 (("SET", key, "x"), ("W",)), (("SET", key, "x", "GET"), ("W",)),
+                                 (("CW.GET", key), ("R", "PR"))):
+            for option in options:
+                refused(f"ERR {option} must be a number from 1 to {replicas},", *command, option, replicas + 1)
+        equal(one("CW.GET", key, "R", replicas)[b"values"], [b"kept"])
+    with Cluster(nodes=1, workers=1, options=("n=3", "r=2", "w=2")).redis(1) as alone:
+        error, value = alone.pipeline([("SET", "key", "x", "W", 2), ("GET", "key")])
+        equal((str(error).split(",")[0], value), ("ERR W must be a number from 1 to 1", None))
 
 
 @case

@@ -742,9 +742,11 @@ static void versions_are_shown_and_merged(void **state)
     assert_int_equal(fake->last_get.r, 1);
     assert_int_equal(fake->last_get.timeout_ms, 100);
     EXPECT("CW.PUT other v CTX !!", "-BADCTX the context is damaged or belongs to another key\r\n");
-    EXPECT("CW.PUT cart v W 9", "-ERR W must be a number from 1 to 8\r\n");
+    EXPECT("CW.PUT cart v W 9",
+           "-ERR W must be a number from 1 to 8, the key's replicas in this data centre\r\n");
     EXPECT("CW.PUT cart v FOO 9", "-ERR syntax error\r\n");
-    EXPECT("CW.GET cart R", "-ERR R must be a number from 1 to 8\r\n");
+    EXPECT("CW.GET cart R",
+           "-ERR R must be a number from 1 to 8, the key's replicas in this data centre\r\n");
     put_text(fd, "CW.DEL cart\r\n");
     got(fd);
     put_text(fd, "CW.GET cart\r\n");

@@ -100,13 +100,11 @@ enum call_result cmd_cw_get(struct call *call)
         int64_t n;
 
         if (call_is(call, i, "r")) {
-            if (!number_option(call, i, 1, LIMIT_REPLICAS, &n))
+            if (!call_quorum(call, i + 1, &get.r))
                 return CALL_DONE;
-            get.r = (uint8_t)n;
         } else if (call_is(call, i, "pr")) {
-            if (!number_option(call, i, 1, LIMIT_REPLICAS, &n))
+            if (!call_quorum(call, i + 1, &get.pr))
                 return CALL_DONE;
-            get.pr = (uint8_t)n;
         } else if (call_is(call, i, "timeout")) {
             if (!number_option(call, i, 1, MOST_TIMEOUT_MS, &n))
                 return CALL_DONE;
@@ -188,9 +186,7 @@ static bool write_option(struct call *call, uint32_t *i, struct msg_PUT *put)
         call_syntax_error(call);
         return false;
     }
-    bool good = number_option(call, at, 1, LIMIT_REPLICAS, &n);
-    *replicas = (uint8_t)n;
-    return good;
+    return call_quorum(call, at + 1, replicas);
 }
 
 enum call_result cmd_cw_put(struct call *call)

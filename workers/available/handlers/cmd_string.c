@@ -20,17 +20,6 @@ enum call_result cmd_get(struct call *call)
     return call_get(call, &get, call_value, 0, 0);
 }
 
-/* A number of replicas for an option. */
-static bool replicas_option(struct call *call, uint32_t i, uint8_t *out)
-{
-    int64_t n;
-
-    if (i >= call->argc || !call_int64(call, i, &n) || n < 1 || n > LIMIT_REPLICAS)
-        return false;
-    *out = (uint8_t)n;
-    return true;
-}
-
 /* A condition makes SET an update, whose options the coordinator parses. Without `relaxed`, it replies the error. */
 static bool take_condition(struct call *call, const char *options, struct msg_PUT *put)
 {
@@ -62,10 +51,8 @@ static bool set_options(struct call *call, struct msg_PUT *put)
             put->flags |= PUT_HAS_CONTEXT;
             put->context = call->argv[++i];
         } else if (more && call_is(call, i, "w")) {
-            if (!replicas_option(call, ++i, &put->w)) {
-                call_errorf(call, "ERR W must be a number from 1 to %d", LIMIT_REPLICAS);
+            if (!call_quorum(call, ++i, &put->w))
                 return false;
-            }
         } else if (call_is(call, i, "nx") || call_is(call, i, "xx")) {
             if (!take_condition(call, "NX or XX", put))
                 return false;

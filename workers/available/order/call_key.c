@@ -29,6 +29,35 @@ static enum call_result refused(struct call *call, uint64_t token, int status)
     return CALL_AGAIN;
 }
 
+/* A ring with fewer than N nodes keeps one replica on each. */
+static uint8_t replicas_of(const struct engine *e, struct slice key)
+{
+    uint8_t n = coord_replicas(e->coord, key);
+
+    if (!engine_has_ring(e) || e->index == NULL)
+        return n;
+    struct position pos = position_of(key);
+    uint8_t nodes = e->index->walk[position_partition(&pos, e->view->q_bits)].count;
+
+    return nodes > 0 && nodes < n ? nodes : n;
+}
+
+bool call_quorum(struct call *call, uint32_t i, uint8_t *quorum)
+{
+    uint8_t most = replicas_of(call->engine, call->argv[1]);
+    struct slice name = call->argv[i - 1];
+    int64_t n;
+
+    if (i < call->argc && call_int64(call, i, &n) && n >= 1 && n <= most) {
+        *quorum = (uint8_t)n;
+        return true;
+    }
+    call_errorf(call,
+                "ERR %.*s must be a number from 1 to %u, the key's replicas in this data centre",
+                (int)name.len, name.data, most);
+    return false;
+}
+
 enum call_result call_get(struct call *call, const struct msg_GET *get, pending_answer_fn *answer,
                           int64_t arg0, int64_t arg1)
 {

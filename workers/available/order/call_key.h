@@ -4,6 +4,10 @@
 
 #include "workers/client/call.h"
 
+/* Read argument i as a quorum, such as W, of the key in argument 1. The argument before it is the option's name. False: the error
+ * is replied, because the key has too few replicas to ever meet that quorum, or because the argument is no positive number. */
+[[nodiscard]] bool call_quorum(struct call *call, uint32_t i, uint8_t *quorum);
+
 /* As call_get(), but the result covers a context. */
 enum call_result call_get_after(struct call *call, const struct msg_GET *get, struct slice context,
                                 pending_answer_fn *answer);
