@@ -12,7 +12,7 @@ $(BUILD)/obj-sim/%.o: %.c $(COMPILE_AFTER) | check-headers
 	$(Q)$(CC) $(ALL_CPPFLAGS) $(ALL_CFLAGS) -fno-lto -DCLOCKWISE_PLANTED_BUGS -MMD -MP -c -o $@ $<
 
 # tests/group watches the leaders execute requests, and counts allocations.
-SIM_WRAPPED := group_forwarder_on_progress group_forwarder_submit shard_locks_request shard_step_on_answer shard_copy_on_reply shard_source_sweep group_copy_page data_split_trim_step data_reclaim_step data_begin data_request_execute_with data_request_execute_waiting coord_put_here coord_put_after_read large_command_result large_patch_arrives large_release_if_due large_rewrite_step large_write_own update_execute malloc calloc realloc aligned_alloc free
+SIM_WRAPPED := group_forwarder_on_progress group_forwarder_submit shard_locks_request shard_step_on_answer shard_copy_on_reply shard_source_sweep group_copy_page data_split_trim_step data_reclaim_step data_begin data_request_execute_with data_request_execute_waiting coord_put_here coord_put_after_read large_command_result large_patch_arrives large_release_if_due large_rewrite_step large_write_own object_mergeable_store update_execute malloc calloc realloc aligned_alloc free
 
 $(BUILD)/sim: $(SIM_OBJ)
 	$(if $(V),,@echo "  LD    $@")

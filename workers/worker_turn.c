@@ -3,6 +3,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "core/available/coord/coord_order.h"
 #include "core/available/object/mergeable_paged.h"
 #include "store/commit/commit_file.h"
 #include "workers/available/replica/coord_host.h"
@@ -29,7 +30,10 @@
 static void refresh_clock(struct worker *w)
 {
     w->engine.now_us = clock_mono_us();
-    w->engine.wall_ms = clock_wall_ms();
+    uint64_t wall_us = clock_wall_us();
+
+    w->engine.wall_ms = wall_us / 1000;
+    coord_order_set_clock(w->coord, w->engine.now_us, wall_us);
 }
 
 /* ---- what this node may lack ---- */

@@ -3,6 +3,7 @@
 #include "tests/sim/sim.h"
 
 #include "base/err.h"
+#include "tests/sim/order.h"
 
 bool cold_misses(void *worker)
 {
@@ -34,8 +35,9 @@ int cold_fetch(void *worker, uint64_t token)
 
     if (sim_percent(s, 2))
         return -ERR_BUSY;
-    sim_after(s, sim_range(s, 1, sim_percent(s, 5) ? MS(5) : 300), fetched, w, token,
-              w->incarnation);
+    sim_after(s,
+              sim_range(s, 1, sim_percent(s, 5) ? MS(5) : 300) + order_fetch_delay_us(s, w->node),
+              fetched, w, token, w->incarnation);
     return 0;
 }
 

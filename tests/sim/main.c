@@ -8,6 +8,7 @@
 #include "tests/sim/excuse.h"
 #include "tests/sim/mergeable/history.h"
 #include "tests/sim/mergeable/relaxed.h"
+#include "tests/sim/order.h"
 
 #include <getopt.h>
 #include <poll.h>
@@ -119,7 +120,9 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
             trace = sim_run(&options);
             trace ^= sim_run_commands(&options);
         }
-        if (b->mergeable && (!b->database_0 || seed % MERGEABLE_EVERY == 0)) {
+        bool only_order = options.scene != NULL && strcmp(options.scene, ORDER_SCENE) == 0;
+
+        if (b->mergeable && !only_order && (!b->database_0 || seed % MERGEABLE_EVERY == 0)) {
             if (options.scene == NULL) {
                 trace ^= sim_run_mergeable_races(&options);
                 trace ^= sim_run_mergeable(&options);
@@ -133,6 +136,8 @@ static void start_job(struct job *job, const struct batch *b, uint64_t seed)
         }
         if (b->datacenters && (!b->database_0 || seed % DATACENTERS_EVERY == 1))
             trace ^= sim_run_datacenters(&options);
+        if (only_order || (b->mergeable && options.scene == NULL))
+            trace ^= order_run(&options);
         if (b->groups)
             trace ^= group_sim_run(seed, b->shards, b->placement, options.log);
         fflush(stdout);
@@ -258,6 +263,11 @@ static int summary(uint64_t passed, uint64_t failed)
 }
 
 /* An injected bug concerns the strings of database 0, its mergeable types, its data centres, or the groups. */
+static bool is_mergeable_scene(const char *name)
+{
+    return sim_has_mergeable_scene(name) || strcmp(name, ORDER_SCENE) == 0;
+}
+
 static void inject_bug(struct batch *b, const char *name, int bug)
 {
     sim_bug = bug;
@@ -427,7 +437,7 @@ int main(int argc, char **argv)
         else if (c == 'g' || c == 'S' || c == 'p' || c == 'F' || c == 'P' || c == 'A')
             b.database_0 = b.mergeable = b.datacenters = false;
         else if (c == 'm' || c == 'x' || c == 'Y' ||
-                 (c == 'N' && sim_has_mergeable_scene(b.options.scene = optarg)))
+                 (c == 'N' && is_mergeable_scene(b.options.scene = optarg)))
             b.database_0 = b.groups = b.datacenters = false;
         else if (c == 'd' || (c == 'N' && sim_has_scene(b.options.scene = optarg)))
             b.database_0 = b.groups = b.mergeable = false;
@@ -472,7 +482,7 @@ int main(int argc, char **argv)
         b.followers |= c == 'F';
         b.placement |= c == 'P';
     }
-    if (b.options.scene != NULL && sim_has_mergeable_scene(b.options.scene)) {
+    if (b.options.scene != NULL && is_mergeable_scene(b.options.scene)) {
         b.mergeable = true; /* also with a bug of the strings */
         b.database_0 = false;
     }

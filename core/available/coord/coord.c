@@ -13,6 +13,7 @@
 #include "core/available/coord/coord_degraded.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/coord/coord_large.h"
+#include "core/available/coord/coord_order.h"
 #include "core/available/coord/coord_query.h"
 #include "core/available/coord/coord_remote.h"
 #include "core/available/coord/coord_rmw.h"
@@ -219,6 +220,8 @@ void coord_release(struct coord *c, struct request *r)
     hold_drop(&c->holds, &r->key);
     hold_drop(&c->holds, &r->context);
     hold_drop(&c->holds, &r->old);
+    if (r->is_tracked)
+        coord_order_forget(c, r);
     if (r->is_batch) {
         c->batch_bytes -= buf_len(&r->u.rows);
         buf_free(&r->u.rows);

@@ -7,6 +7,7 @@
 #include "core/available/coord/coord_after.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/coord/coord_large.h"
+#include "core/available/coord/coord_order.h"
 #include "core/available/coord/coord_query.h"
 #include "core/available/coord/coord_receipt.h"
 
@@ -235,6 +236,12 @@ static int start(struct coord *c, enum wait_reason reason, const struct asker *a
         coord_cold_wait_in_order(c, r, reason, pos, false);
     else
         coord_cold_wait(c, r, reason);
+    struct slice key;
+
+    if (cold->kind == COLD_MERGE && pos == NULL && object_peek_key(cold->merge.object, &key) == 0) {
+        r->pos = position_of(key);
+        coord_order_track(c, r);
+    }
     coord_count(c, COORD_COLD, r->wait == WAIT_DISK);
     return 0;
 }

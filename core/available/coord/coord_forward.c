@@ -6,13 +6,14 @@
 
 #include "base/check.h"
 #include "base/err.h"
+#include "base/number.h"
 #include "core/available/coord/coord_after.h"
 #include "core/available/coord/coord_degraded.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/coord/coord_large.h"
+#include "core/available/coord/coord_order.h"
 
-/* A write with PUT_READ_FIRST waits at most so long for a coordinator that owes a sign of life. A silent link is given
- * up sooner. */
+/* A write for the first primary waits at most so long while that owes a sign of life. A silent link is given up sooner. */
 #define HOLD_US 750000u
 
 /* Who may coordinate, in order: with `nearest`, this node if it is a primary; the other primaries, then (in a sloppy
@@ -89,20 +90,38 @@ static uint8_t line_up(const struct coord *c, const struct place *p, struct requ
     return count;
 }
 
+/* All nodes must choose the same coordinator, even one that is slow for a moment. */
+static uint8_t line_up_from_first(const struct coord *c, const struct place *p, struct request *r)
+{
+    uint8_t count = candidates(c, p, false, r);
+
+    put_off_degraded(c, r, p->n, true);
+    return count;
+}
+
 static uint32_t coordinator_at(const struct request *r, uint8_t i)
 {
     return (uint32_t)r->member[i] * LIMIT_WORKERS + r->worker[i];
+}
+
+/* `count` if there is none. */
+static uint8_t first_reachable(const struct coord *c, const struct request *r, uint8_t count)
+{
+    uint8_t i = 0;
+
+    while (i < count && !is_here(c, r, i) &&
+           !c->host.reachable(c->host.arg, r->member[i], r->worker[i]))
+        i++;
+    return i;
 }
 
 uint32_t coord_forward_target(const struct coord *c, const struct place *place)
 {
     struct request r;
     uint8_t count = line_up(c, place, &r);
+    uint8_t i = first_reachable(c, &r, count);
 
-    for (uint8_t i = 0; i < count && !is_here(c, &r, i); i++)
-        if (c->host.reachable(c->host.arg, r.member[i], r.worker[i]))
-            return coordinator_at(&r, i);
-    return COORD_ITSELF;
+    return i == count || is_here(c, &r, i) ? COORD_ITSELF : coordinator_at(&r, i);
 }
 
 /* Let the coordinator give up a little before this worker does, so that its answer still counts. */
@@ -142,24 +161,48 @@ begin(struct coord *c, const struct asker *asker, const struct place *p, enum re
     return r;
 }
 
-/* All nodes must send a write with PUT_READ_FIRST to the same coordinator, even to one that is slow for a moment. */
-static void line_up_put(const struct coord *c, const struct place *p, const struct msg_PUT *put,
+/* Redirected SETs wait for a silent coordinator, but only once: they must go on while a node hangs. */
+static void hold_set(struct coord *c, struct request *r)
+{
+    uint8_t i = first_reachable(c, r, r->u.forward.count);
+
+    if (i >= r->u.forward.primaries)
+        return;
+    struct silence *s = &c->silences[r->member[i]];
+
+    if (answers(c, r, i)) {
+        if (s->worker == r->worker[i])
+            s->last_us = 0;
+        return;
+    }
+    if (s->last_us == 0 || c->now_us > s->last_us + 2 * (uint64_t)HOLD_US)
+        *s = (struct silence){.since_us = c->now_us, .worker = r->worker[i]};
+    s->last_us = c->now_us;
+    uint64_t until_us = s->since_us + min_u64(HOLD_US, 500ull * c->conf.timeout_ms);
+
+    if (c->now_us < until_us && !COORD_BUG(SET_AVOIDS_SLOW_FIRST)) {
+        r->u.forward.hold_us = until_us;
+        return;
+    }
+    put_off_silent(c, r, r->u.forward.primaries);
+    put_off_degraded(c, r, r->u.forward.primaries, true);
+}
+
+static void line_up_put(struct coord *c, const struct place *p, const struct msg_PUT *put,
                         struct request *r)
 {
     uint64_t half_us = (r->deadline_us - c->now_us) / 2;
 
-    if ((put->flags & PUT_REDIRECTED) != 0) { /* it is never held: the next SET would overtake it */
-        r->u.forward.count = candidates(c, p, false, r);
-        put_off_silent(c, r, p->n);
-        put_off_degraded(c, r, p->n, true);
+    if ((put->flags & PUT_REDIRECTED) != 0) {
+        r->u.forward.count = line_up_from_first(c, p, r);
+        hold_set(c, r);
         return;
     }
     if ((put->flags & PUT_READ_FIRST) == 0 || COORD_BUG(ANY_PRIMARY_COORDINATES)) {
         r->u.forward.count = line_up(c, p, r);
         return;
     }
-    r->u.forward.count = candidates(c, p, false, r);
-    put_off_degraded(c, r, p->n, true);
+    r->u.forward.count = line_up_from_first(c, p, r);
     r->u.forward.hold_us = c->now_us + (half_us < HOLD_US ? half_us : HOLD_US);
 }
 
@@ -281,10 +324,12 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
     line_up_put(c, place, put, r);
     switch (pass_put(c, r, 0, put)) {
     case PASSED_LATER:
-        if (coord_kept_blocks(put) > c->holds.free / 2) {
+        /* The next SET could overtake a held one. So that of another worker is parked, and a client's next one waits. */
+        if (asker->remote || coord_kept_blocks(put) > c->holds.free / 2) {
             coord_release(c, r);
             return -ERR_BUSY;
         }
+        c->last_coordinator = COORD_UNORDERED;
         r->u.forward.again = true;
         coord_keep_put(c, r, &r->u.forward.kept, put);
         return 0;
@@ -293,6 +338,9 @@ int coord_forward_put(struct coord *c, const struct asker *asker, const struct p
         return coord_put_here(c, asker, place, put);
     case PASSED_ON:
         c->last_coordinator = coordinator_at(r, r->u.forward.at);
+        /* Only a redirect has a remote requester, which does not know that the coordinator has changed. */
+        if (asker->remote)
+            coord_order_track(c, r);
         /* It is kept in case it is refused, unless nobody else could take it or that would leave others without room. */
         r->u.forward.again = (r->u.forward.count > 1 || may_be_blind(put, -ERR_DISKFULL)) &&
                              coord_kept_blocks(put) <= c->holds.free / 2;

@@ -9,6 +9,7 @@
 #include "core/available/coord/coord_cold.h"
 #include "core/available/coord/coord_degraded.h"
 #include "core/available/coord/coord_event.h"
+#include "core/available/coord/coord_order.h"
 #include "core/available/coord/coord_receipt.h"
 #include "core/available/coord/coord_rmw.h"
 #include "core/available/large/large.h"
@@ -103,7 +104,7 @@ static bool is_current(struct coord *c, const struct place *place, bool stale)
         return false;
     if (c->in_touch_ms == 0)
         c->in_touch_ms = c->wall_ms + IN_TOUCH_MS;
-    return place->self == 0 && place->other == NULL && object_is_mergeable(&c->mine) &&
+    return place->self == 0 && place->other == NULL && coord_order_is_announced(c) &&
            !large_is_behind(c->large, &place->pos) &&
            (!stale || hlc_ms(c->mine.causal.time) > c->in_touch_ms) &&
            coord_standing(c, place->partition, &horizon_ms) == STANDING_WHOLE;
@@ -165,6 +166,8 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
         answer(c, asker, 0, object);
         return 0;
     }
+    bool warns = asker->warns && !(rc == 0 && coord_order_is_announced(c));
+
     if (rc != 0 && rc != -ERR_NOTFOUND && place->n == 1) {
         /* Nobody else could know. */
         answer(c, asker, rc, slice_of(NULL, 0));
@@ -186,6 +189,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
         coord_count(c, COORD_FALLBACK_COORDINATOR, 1);
     r = table_take(&c->table, REQUEST_GET);
     r->asker = *asker;
+    r->asker.warns = warns;
     r->request_id = get->request_id;
     r->wants_summary = wants_summary;
     r->asked.replicas = get->r;
@@ -196,7 +200,7 @@ int coord_get_here(struct coord *c, const struct asker *asker, const struct plac
     setup.overlap = liveness_overlap(place->n, setup.r, place->rule->w);
     setup.replica_us = coord_replica_us(c, r, setup.primaries);
     setup.linger_us = coord_linger(c, setup.replica_us);
-    setup.suspects = stale ? 0 : coord_suspects(c, r, setup.count);
+    setup.suspects = stale || warns ? 0 : coord_suspects(c, r, setup.count);
     setup.lacking = coord_lacking(c, r, setup.count);
     /* Any replica may have the only idempotency record. */
     if (c->has_degraded && get->request_id == 0)
@@ -255,6 +259,8 @@ static int ask(struct coord *c, struct request *r, const struct get_action *a)
         coord_count(c, COORD_MISMATCH, 1);
     if (r->wants_summary && !a->full)
         m.u.READ.flags |= READ_SUMMARY;
+    if (r->asker.warns)
+        m.u.READ.flags |= COORD_ORDER_READ_WARNS;
     m.u.READ.key = key_of(c, r);
     r->sent_us[a->target] = since < UINT32_MAX ? (uint32_t)since : UINT32_MAX;
     return c->host.send(c->host.arg, member, r->worker[a->target], &m);

@@ -6,6 +6,7 @@
  *   coord_share.c    plain reads that share a message to a replica
  *   coord_forward.c  requests sent on to another coordinator
  *   coord_rmw.c      writes that depend on the old value, and the read before them
+ *   coord_order.c    the order between those writes and plain SETs
  *   coord_batch.c    writes of many keys with one quorum
  *   coord_park.c     writes of other coordinators that have to wait a moment, in their order
  *   coord_cold.c     requests that wait, and what wakes them
@@ -97,6 +98,7 @@ struct asker {
     bool remote;           /* a message from (member, worker), not a client of this worker */
     bool before_write : 1; /* a read for the REQUEST_RMW whose id is `id` */
     bool for_update : 1;   /* that write is a PUT_UPDATE */
+    bool warns : 1;        /* that write may be the key's first increment (coord_order.h) */
     bool for_after : 1;    /* a read for the REQUEST_AFTER whose id is `id` */
     bool is_alone : 1;     /* a read that has shared a message in vain (coord_share.c) */
     bool is_late : 1;      /* it has waited for the hedge delay there */
@@ -180,10 +182,12 @@ enum request_kind {
 /* A write that waits for its read, and what the read has found. */
 struct rmw {
     struct msg_PUT kept;
+    struct position pos;
     uint64_t confirmed; /* as in the read's request */
     int merge_error;    /* likewise */
     int status;
     uint8_t need, got;
+    uint8_t reversions; /* coord_order_reversions() when the read began */
     bool heard_primary;
     bool marked; /* as in struct get */
     bool found;  /* some replica has an object */
@@ -303,6 +307,7 @@ struct request {
     uint32_t partition;
     bool synced;           /* a write: replicas are to answer when they have synced it */
     bool is_batch;         /* a write of the rows in u.rows */
+    bool is_tracked;       /* by coord_order_track() */
     bool wants_summary;    /* a read with GET_SUMMARY */
     uint16_t cold_actions; /* a read: it ends only after so many COLD_GET_ACTION */
     struct asker asker;
@@ -347,6 +352,7 @@ struct request {
         struct share share;
         struct cold cold;
     } u;
+    struct request *next_tracked, **tracked_at; /* in a list of coord.order */
 };
 
 static_assert(LIMIT_WORKERS - 1 <= UINT8_MAX, "a worker's index fits into request.worker");
@@ -388,6 +394,12 @@ struct suspicion {
     uint64_t until_us;
 };
 
+/* A worker of a member for which redirected SETs have waited, because it owed a sign of life. */
+struct silence {
+    uint64_t since_us, last_us; /* when a SET first and last found it so; 0: never */
+    uint8_t worker;
+};
+
 /* The commands that have come with another worker's read. A later read may take their place, and then they run as a query. */
 enum { COORD_TRIES = 512, COORD_TRY_BYTES = 240 };
 
@@ -396,6 +408,8 @@ struct kept_try {
     uint16_t member, worker, len;
     uint8_t commands[COORD_TRY_BYTES];
 };
+
+enum { COORD_ORDER_LISTS = 1024, COORD_ORDER_WARNINGS = 4096 };
 
 struct coord {
     uint32_t magic;
@@ -440,6 +454,15 @@ struct coord {
         bool is_spoken;     /* PROTOCOL_SHARED_READS */
         bool is_busy;       /* the last iteration with such reads had several */
     } shares;
+    struct {
+        uint64_t clock_offset_us;                 /* the wall clock minus the monotonic one */
+        uint32_t redirects;                       /* tracked requests that are redirected SETs */
+        struct request *lists[COORD_ORDER_LISTS]; /* all tracked requests, by position */
+        uint64_t warned_until_us;                 /* the latest of `warnings` */
+        uint64_t warnings
+            [COORD_ORDER_WARNINGS]; /* by position: until then, SETs of numbers are redirected */
+        uint8_t reversions[COORD_ORDER_LISTS];
+    } order;
     size_t batch_bytes; /* that batches take on the heap */
     struct large *large;
     struct acks acks, syncs; /* what waits for the durable LSN, and for the synced one */
@@ -447,6 +470,7 @@ struct coord {
     struct latency latency;
     struct suspicion suspicions[LIMIT_MEMBERS];
     struct suspicion lacking[LIMIT_MEMBERS]; /* said that they did not have all yet */
+    struct silence silences[LIMIT_MEMBERS];
     uint64_t object_of; /* request whose object is at hand in `object`; 0: none */
     bool object_loaded; /* it belongs to the host and goes with the next store */
     struct slice object;

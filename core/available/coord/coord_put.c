@@ -9,6 +9,7 @@
 #include "core/available/coord/coord_degraded.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/coord/coord_large.h"
+#include "core/available/coord/coord_order.h"
 #include "core/available/coord/coord_receipt.h"
 #include "core/available/coord/coord_remote.h"
 #include "core/available/coord/coord_rmw.h"
@@ -38,7 +39,8 @@ struct job {
     struct slice context;
     uint64_t confirmed;          /* see coord_put_after_read() */
     struct coord_update *update; /* NULL unless the write changes a mergeable state */
-    bool was_mergeable, becomes_mergeable, is_paged;
+    bool was_mergeable, is_paged;
+    bool announces; /* it tells the primaries that the key is mergeable (coord_order.h) */
     bool heard_primary;
 };
 
@@ -81,7 +83,7 @@ static bool has_wrong_type(const struct coord *c, const struct msg_PUT *put)
 {
     struct sibling winner;
 
-    return object_is_mergeable(&c->mine) && put->flags & (PUT_RETURN_OLD | PUT_HAS_CONTEXT) &&
+    return put->flags & (PUT_RETURN_OLD | PUT_HAS_CONTEXT) &&
            object_winner(&c->mine, c->wall_ms, &winner, NULL) && winner.type != MERGEABLE_STRING;
 }
 
@@ -90,12 +92,15 @@ static bool has_wrong_type(const struct coord *c, const struct msg_PUT *put)
 static bool plan(struct coord *c, struct job *job)
 {
     const struct msg_PUT *put = job->put;
+
+    job->write.expiry_ms = put->expiry;
+    job->write.value = put->value;
+    if (put->op == PUT_SET && !(put->flags & (PUT_KEEP_TTL | PUT_RETURN_OLD | PUT_IF_EXISTS)))
+        return true; /* nobody asks whether the key existed */
     struct sibling winner;
     bool existed = object_winner(&c->mine, c->wall_ms, &winner, NULL);
 
     job->flags = existed ? PUT_EXISTED : 0;
-    job->write.expiry_ms = put->expiry;
-    job->write.value = put->value;
     if (!existed && (put->op == PUT_EXPIRE || (put->flags & PUT_IF_EXISTS) != 0) &&
         !deletes_expired(c, put))
         return false;
@@ -187,7 +192,9 @@ static int apply_update(struct coord *c, struct job *job, int tries)
     else if (job->update->was_empty)
         job->flags &= ~(uint32_t)PUT_EXISTED;
     job->is_paged |= rc == 0 && job->write.mergeable && mergeable_is_paged(job->write.value);
-    job->becomes_mergeable = rc == 0 && job->write.mergeable && !object_is_mergeable(&c->mine);
+    if (rc == 0 && job->was_mergeable && !job->write.mergeable)
+        coord_order_note_reversion(c, &job->place->pos);
+    job->announces = rc == 0 && job->write.mergeable && !coord_order_is_announced(c);
     return rc;
 }
 
@@ -273,8 +280,9 @@ static bool changes_expiry_in_place(const struct job *job)
 static bool is_redirected(const struct coord *c, const struct job *job)
 {
     return job->put->op == PUT_SET && (job->place->self != 0 || c->degraded != DEGRADED_NO) &&
-           !(job->put->flags & (PUT_READ_FIRST | PUT_REDIRECTED)) &&
-           coord_update_applies(&c->mine, job->put) && !COORD_BUG(SET_STAYS_HERE);
+           !(job->put->flags & (PUT_READ_FIRST | PUT_REDIRECTED | PUT_HAS_CONTEXT)) &&
+           (job->was_mergeable || coord_order_redirects(c, &job->place->pos, job->put->value)) &&
+           !COORD_BUG(SET_STAYS_HERE);
 }
 
 static int redirect(struct coord *c, struct job *job)
@@ -301,8 +309,34 @@ static int make_restored(struct coord *c, struct job *job)
 
     if (rc == 0)
         hlc_observe(&c->hlc, job->write.dot.n, c->wall_ms);
-    job->becomes_mergeable = rc == 0 && buf_head(c->scratch_a)[0] == OBJECT_FORMAT_MERGEABLE;
+    job->announces = rc == 0 && buf_head(c->scratch_a)[0] == OBJECT_FORMAT_MERGEABLE;
     return rc;
+}
+
+/* Choose the write's time, by rules 1 and 2 of coord_order.h. A tombstone keeps the present: DEL takes the place of what it
+ * deletes anyway, and other tombstones hide nothing. */
+static void stamp(struct coord *c, struct job *job)
+{
+    const struct msg_PUT *put = job->put;
+
+    job->write.time = hlc_now(&c->hlc, c->wall_ms);
+    if (job->place->n == 1)
+        return;
+    if ((put->flags & (PUT_READ_FIRST | PUT_HAS_CONTEXT)) != PUT_READ_FIRST) {
+        if (put->op == PUT_SET)
+            job->write.time = coord_order_stamp_set(c, job->place, job->write.time);
+        return;
+    }
+    /* Fallbacks do not know which version the write follows. The execution of an ID must be the newest. */
+    if (!job->heard_primary || put->request_id != 0)
+        return;
+    if (job->update != NULL) {
+        if (!coord_order_is_announced(c) && !COORD_BUG(FIRST_UPDATE_NOT_BACKDATED))
+            job->update->backdated = coord_order_backdate(c);
+    } else if (!job->write.tombstone && !(put->op == PUT_SET ? COORD_BUG(GETSET_NOT_BACKDATED)
+                                                             : COORD_BUG(EXPIRE_NOT_BACKDATED))) {
+        job->write.time = hlc_later_than(coord_order_backdate(c), c->mine.causal.time);
+    }
 }
 
 /* From the message to the encoded object. Returns 0 with job->outcome, a wait_reason or an error. */
@@ -324,9 +358,10 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
         return make_restored(c, job);
     if (put->op > PUT_UPDATE || (put->op == PUT_UPDATE && put->flags & PUT_HAS_CONTEXT))
         return -ERR_INVAL;
-    if (is_redirected(c, job))
+    if ((job->was_mergeable || c->order.redirects > 0 || c->now_us < c->order.warned_until_us) &&
+        is_redirected(c, job))
         return redirect(c, job);
-    if (has_wrong_type(c, put))
+    if (job->was_mergeable && has_wrong_type(c, put))
         return -ERR_WRONGTYPE;
     if (coord_update_applies(&c->mine, put)) {
         *update = (struct coord_update){0};
@@ -347,9 +382,9 @@ static int make(struct coord *c, struct job *job, struct coord_update *update)
     if (!plan(c, job))
         return refuse_removal(c, job, put->op != PUT_SET && !has_expiry(c)) ? 0
                                                                             : make_nothing(c, job);
-    if (refuse_removal(c, job, job->write.tombstone))
+    if (job->write.tombstone && refuse_removal(c, job, true))
         return 0;
-    job->write.time = hlc_now(&c->hlc, c->wall_ms);
+    stamp(c, job);
     if (changes_expiry_in_place(job)) {
         job->flags |= PUT_APPLIED;
         buf_clear(c->scratch_a);
@@ -435,7 +470,7 @@ static void finish_alone(struct coord *c, const struct job *job, struct ack *ack
  * because it does not read before an update. */
 static bool awaits_all(const struct job *job)
 {
-    return (job->becomes_mergeable && !COORD_BUG(FIRST_UPDATE_HURRIES)) ||
+    return (job->announces && !COORD_BUG(FIRST_UPDATE_HURRIES)) ||
            (job->was_mergeable && job->place->self != 0);
 }
 
@@ -505,6 +540,8 @@ __attribute__((always_inline)) static inline void replicate(struct coord *c, con
     if (setup.self >= setup.primaries)
         coord_count(c, COORD_FALLBACK_COORDINATOR, 1);
     put_init(&r->u.put, &setup);
+    if (job->announces)
+        coord_order_track(c, r);
     c->object_of = ack->request = r->id;
     coord_put_event(c, r, (struct put_event){.kind = PUT_ON_START});
     c->object_of = 0;

@@ -7,6 +7,7 @@
 #include "core/available/coord/coord_cold.h"
 #include "core/available/coord/coord_event.h"
 #include "core/available/coord/coord_large.h"
+#include "core/available/coord/coord_order.h"
 #include "core/available/coord/coord_receipt.h"
 #include "core/available/coord/coord_remote.h"
 #include "core/available/object/object_patch.h"
@@ -452,6 +453,8 @@ void coord_serve_read(struct coord *c, const struct asker *asker, const struct m
     const struct position pos = position_of(m->key);
     int rc = coord_read_own(c, asker, &pos, m, &answer.u.READ_DONE);
 
+    if (m->flags & COORD_ORDER_READ_WARNS)
+        coord_order_warn(c, &pos);
     if (rc == -ERR_COLD &&
         (rc = coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_READ, .read = *m},
                                coord_deadline(c, 0))) == 0)

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "core/available/coord/coord_cold.h"
 #include "core/available/coord/coord_event.h"
+#include "core/available/coord/coord_order.h"
 #include "core/available/large/large.h"
 #include "core/available/object/object_batch.h"
 
@@ -61,13 +62,16 @@ int coord_rmw_begin(struct coord *c, const struct asker *asker, const struct pla
     uint32_t timeout_ms = put->timeout_ms != 0 ? put->timeout_ms : c->conf.timeout_ms;
     struct msg_GET get = {
         .key = put->key, .timeout_ms = (timeout_ms + 1) / 2, .request_id = put->request_id};
-    struct rmw state = {.heard_primary = true};
+    struct rmw state = {.pos = place->pos,
+                        .reversions = coord_order_reversions(c, &place->pos),
+                        .heard_primary = true};
     struct request *r = keep(c, asker, put, &state, coord_deadline(c, timeout_ms));
 
     if (r == NULL)
         return -ERR_BUSY;
     struct asker reader = {.id = r->id,
                            .before_write = true,
+                           .warns = put->op == PUT_UPDATE,
                            .for_update = put->op == PUT_UPDATE && !(put->flags & PUT_WITH_READS)};
     int rc = 0;
 
@@ -153,6 +157,9 @@ static int write_here(struct coord *c, const struct asker *asker, const struct p
         return -ERR_STALE;
     if (rmw->merge_error == -ERR_BUSY) /* the vnode was being created */
         return coord_rmw_begin(c, asker, place, put);
+    /* The key may have become plain since the read began, which then has warned no primary. */
+    if (put->op == PUT_UPDATE && rmw->reversions != coord_order_reversions(c, &place->pos))
+        return coord_rmw_begin(c, asker, place, put);
     if (rmw->merge_error != 0 && (put->flags & PUT_FULL_ANYHOW) == 0)
         return rmw->merge_error;
     int rc = coord_put_after_read(c, asker, place, put, confirms ? rmw->confirmed : 0,
@@ -190,12 +197,16 @@ static int carry_out(struct coord *c, const struct asker *asker, const struct rm
 
 void coord_rmw_continue(struct coord *c, struct request *r)
 {
+    ASSERT(r->kind == REQUEST_RMW);
+    if (coord_order_expects_set(c, &r->u.rmw.pos) &&
+        coord_cold_may_wait(c, WAIT_RETRY, r->deadline_us)) {
+        coord_cold_wait(c, r, WAIT_RETRY);
+        return;
+    }
     struct asker asker = r->asker;
     struct rmw rmw = r->u.rmw;
     uint64_t deadline_us = r->deadline_us;
     struct msg_PUT put;
-
-    ASSERT(r->kind == REQUEST_RMW);
     bool copied = coord_kept_put(c, r, &rmw.kept, &put);
     int rc = copied ? -ERR_TIMEOUT : -ERR_NOMEM;
 

@@ -4,7 +4,7 @@
  * Every node forwards such a request, flagged PUT_READ_FIRST, to the key's first reachable primary. That coordinator
  * reads every primary that answers, at least R replicas, and merges what they hold into its own vnode. It then applies
  * the write to that vnode in one step. So while all nodes choose the same coordinator, these requests take effect one
- * after the other.
+ * after the other. coord_order.h says how plain SETs fit in between them.
  *
  *   forward -> read replicas   -> apply to the own vnode -> replicate to W -> reply
  *                    |                     |

@@ -16,6 +16,7 @@ static void add_free_slot(struct table *t)
     struct request *r = &t->slots[t->ready];
 
     r->kind = REQUEST_FREE;
+    r->is_tracked = false;
     r->id = t->generation << SLOT_BITS | t->ready;
     r->next_free = t->first_free;
     r->heap_at = COORD_NOWHERE;

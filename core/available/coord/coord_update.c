@@ -2,6 +2,7 @@
 #include "core/available/coord/coord_update.h"
 
 #include "base/err.h"
+#include "base/number.h"
 #include "core/available/coord/coord_rmw.h"
 #include "core/available/large/large_command.h"
 #include "core/available/update/update.h"
@@ -68,12 +69,14 @@ int coord_update_execute(void *arg, uint32_t partition, struct update_key *key,
     return rc;
 }
 
-/* The sibling gets the job's dot. Its time is the present, which the tombstone horizon cannot have passed. */
+/* The sibling gets the job's dot. Its time is recent, so the tombstone horizon cannot have passed it. */
 static int take_result(const struct large_command *done, struct coord_update *update,
                        struct object_write *w)
 {
     resp_raw(&update->reply, buf_head(&done->reply.buf), buf_len(&done->reply.buf));
     w->dot = done->write.dot;
+    if (update->backdated != 0 && !done->sibling.mergeable)
+        w->time = update->backdated;
     w->time = w->time > done->write.time ? w->time : done->write.time;
     w->value = done->sibling.value;
     w->expiry_ms = done->sibling.expiry_ms;
@@ -98,8 +101,12 @@ static int apply_directly(struct coord *c, const struct place *place, const stru
 
     if (c->host.page_get != NULL)
         key.state.store = &store;
-    w->time = hlc_later_than(hlc_later_than(w->time, c->mine.causal.time), key.state.expiry_time);
-    key.state.write = (struct mergeable_write){w->dot, w->time, c->wall_ms};
+    uint64_t seen = max_u64(c->mine.causal.time, key.state.expiry_time);
+
+    w->time = hlc_later_than(w->time, seen);
+    key.state.write = (struct mergeable_write){
+        w->dot, update->backdated != 0 ? hlc_later_than(update->backdated, seen) : w->time,
+        c->wall_ms};
     if (rc == 0 && key.state.store != NULL && put->op == PUT_UPDATE)
         rc = large_command_begin(&key, put->value);
     if (rc == 0) {
@@ -107,6 +114,8 @@ static int apply_directly(struct coord *c, const struct place *place, const stru
         rc = execute(c, place->partition, put, &key, &update->value, &update->reply, w);
         update->needs_primary = key.needs_primary;
     }
+    if (rc == 0 && !w->mergeable)
+        w->time = key.state.write.time;
     if (rc < 0)
         rc = large_command_fail(c->large, &place->pos, &c->mine, &key, put->value, rc);
     mergeable_free(&key.state);

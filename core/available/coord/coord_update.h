@@ -12,8 +12,11 @@ struct coord_update {
     struct buf old;        /* the object, if it is paged */
     struct buf value;      /* of the new sibling */
     struct resp_out reply; /* to PUT_UPDATE */
-    bool was_empty;        /* the joined state; object_winner() may have estimated otherwise */
-    bool needs_primary;    /* as in struct update_key */
+    /* Unless it is 0, the changes are backdated to this time, or to just above the state (coord_order.h). A mergeable sibling keeps
+     * the present as its own time, because an expiry and the tombstone watermark ask when it was written. */
+    uint64_t backdated;
+    bool was_empty;     /* the joined state; object_winner() may have estimated otherwise */
+    bool needs_primary; /* as in struct update_key */
 };
 
 /* A write with a context replaces siblings, whatever they hold. */

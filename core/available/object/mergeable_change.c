@@ -152,9 +152,14 @@ static void become(struct mergeable *s, enum mergeable_type type)
     ASSERT(type != MERGEABLE_NONE);
     begin_change(s);
     if (s->type == MERGEABLE_NONE) {
-        s->created = hlc_later_than(s->write.time, s->created);
+        /* The write may be backdated, but a concurrent expiry asks for the real moment. */
+        s->created = hlc_later_than(max_u64(s->write.time, s->write.now_ms << 16), s->created);
         if (s->expiry_ms != 0)
             mergeable_set_expiry(s, 0);
+        else if (
+            !COORD_BUG(
+                HIDDEN_SET_EXPIRES_KEY)) /* a SET that the delete hides must not bring its expiry */
+            s->expiry_time = max_u64(s->expiry_time, s->base_time);
     } else if (s->type != type) {
         mergeable_keep_only(s, type, s->write.now_ms);
     }

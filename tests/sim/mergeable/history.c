@@ -380,6 +380,13 @@ void history_predict_job(const struct worker *worker, const struct mergeable_wri
     predict(worker, predicted, write->now_ms);
 }
 
+static struct mergeable_write last_changes;
+
+void history_note_changes(const struct mergeable_write *write)
+{
+    last_changes = *write;
+}
+
 void history_check_release(const struct worker *worker, const struct position *pos)
 {
     struct sim *s = worker->sim;
@@ -482,6 +489,8 @@ static void add_event(struct sim *s, unsigned node, unsigned k, struct slice obj
     uint32_t edited = wire_edited_members(state_of(object, event->dot));
     char reply[MODEL_TEXT];
 
+    if (dot_equal(last_changes.dot, event->dot) && !w->internal)
+        write.time = last_changes.time;
     if (dot_equal(w->history->job.dot, event->dot))
         write = w->history->job;
     if (w->internal)

@@ -2,6 +2,7 @@
 #include "tests/sim/mergeable/model.h"
 
 #include "base/check.h"
+#include "base/number.h"
 
 #include <stdarg.h>
 
@@ -229,9 +230,11 @@ static void create(struct execution *x)
     change(x);
     if (model_type(x->m, x->adds) != MERGEABLE_NONE)
         return;
-    x->m->created = x->write->time;
+    x->m->created = max_u64(x->write->time, x->write->now_ms << 16);
     if (x->m->expiry_ms != 0)
         set_expiry(x, 0);
+    else
+        x->m->expiry_time = max_u64(x->m->expiry_time, x->m->string_time);
 }
 
 static void add(struct execution *x, const struct model_command *c)

@@ -140,7 +140,7 @@ static void check_rounds(struct sim *s, struct race *race)
     struct wire_mix mix = wire_draw_mix(s, race->key % 2 == 1);
 
     mix.least_ttl_ms = 1000000000;
-    /* A SET that races with the first update of a key is concurrent with it, as documented. */
+    /* tests/sim/order.c has the races with the first update of a key. */
     for (unsigned i = 0; i < RACERS; i++)
         send_racer(s, race, on_counter(MODEL_INCREMENT, 1), any_node(s));
     finish_round(s, race);

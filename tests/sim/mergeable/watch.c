@@ -4,6 +4,7 @@
 #include "core/available/coord/coord_impl.h"
 #include "core/available/large/large_command.h"
 #include "core/available/large/large_impl.h"
+#include "core/available/object/object_mergeable.h"
 #include "core/available/update/update.h"
 
 // NOLINTBEGIN(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)
@@ -14,6 +15,7 @@ typeof(large_patch_arrives) __real_large_patch_arrives, __wrap_large_patch_arriv
 typeof(large_release_if_due) __real_large_release_if_due, __wrap_large_release_if_due;
 typeof(large_rewrite_step) __real_large_rewrite_step, __wrap_large_rewrite_step;
 typeof(large_write_own) __real_large_write_own, __wrap_large_write_own;
+typeof(object_mergeable_store) __real_object_mergeable_store, __wrap_object_mergeable_store;
 typeof(update_execute) __real_update_execute, __wrap_update_execute;
 
 static struct dot last_patch;
@@ -73,6 +75,13 @@ int __wrap_large_write_own(struct large_key *k, struct object_write *w, bool ann
     history_predict_internal(k->l->host.arg, &k->store.owner, w->seen != NULL ? &last_patch : NULL,
                              w->dot);
     return __real_large_write_own(k, w, announces);
+}
+
+int __wrap_object_mergeable_store(struct mergeable *s, uint64_t horizon_ms, struct buf *out,
+                                  struct object_write *w)
+{
+    history_note_changes(&s->write);
+    return __real_object_mergeable_store(s, horizon_ms, out, w);
 }
 
 int __wrap_update_execute(struct update_key *keys, uint32_t count, struct slice request,

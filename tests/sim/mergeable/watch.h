@@ -28,6 +28,9 @@ void history_predict_internal(const struct worker *worker, const struct position
 /* The write that was last predicted takes the result of a job, which has executed it as this write. */
 void history_predict_job(const struct worker *worker, const struct mergeable_write *write);
 
+/* A state has been changed by this write. Its time may be earlier than that of the sibling that stores it. */
+void history_note_changes(const struct mergeable_write *write);
+
 /* The worker is about to drop the trees of an expired key. */
 void history_check_release(const struct worker *worker, const struct position *pos);
 

@@ -136,7 +136,7 @@ static void test_alone(void **state)
     assert_true(shows(k, t, "a")); /* in the call */
     t = get(k, n, 1, 0);
     assert_true(shows(k, t, ""));
-    assert_int_equal(do_put(k, n, set(k, 0, "b"))->flags, PUT_APPLIED | PUT_EXISTED);
+    assert_int_equal(do_put(k, n, set(k, 0, "b"))->flags, PUT_APPLIED);
     assert_true(shows(k, do_get(k, n, 0, 0), "b"));
     assert_int_equal(k->message_count, 0);
     finish(k);
