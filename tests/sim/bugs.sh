@@ -135,15 +135,15 @@ FOREIGN_RUN_DROPPED 6@7 : has .*, and its history gives
 JOIN_KEEPS_DROPPED_RUN 6 : has .*, and its history gives
 SET_KEEPS_RUNS 6 : no order of .* requests explains their replies and
 RUN_SHARED 6 : has .*, and its history gives
-INCREMENT_ASSIGNS 6 : no order of .* requests explains their replies and
+INCREMENT_ASSIGNS 6 : has .*, and its history gives
 ADD_KEEPS_OLD_DOT 40 : has .*, and its history gives
 OLDER_VALUE_SHOWN 40 : has .*, and its history gives
 DELETE_TAKES_UNSEEN_SET 40 : has .*, and its history gives
 HIDDEN_TYPE_STAYS 6 --scene hidden-type : the winner has another type or expiry than the state
 PRUNED_EARLY 6 : has .*, and its history gives
 EXPIRY_TAKES_LATER_WRITES 40 : has .*, and its history gives
-FIRST_UPDATE_HURRIES 6 : no order of .* requests explains their replies and
-SET_STAYS_HERE 6 : no order of .* requests explains their replies and
+FIRST_UPDATE_HURRIES 6 --scene order : commands in a healthy cluster have no order
+SET_STAYS_HERE 6 --scene order : commands in a healthy cluster have no order
 LATE_UPDATE_IS_DEAD 6 --scene late-update : an object claims to have seen write .*, which nothing supersedes, and does not have it
 SCORE_RULE_IGNORED 100 : has .*, and its history gives
 OLD_SCORE_STAYS 6 : the score tree differs from the member tree
@@ -188,6 +188,19 @@ CONDITION_UNORDERED 6 --scene relaxed : winners in a healthy cluster
 FAILED_SCRIPT_STORED 6 --scene relaxed : after a refused script
 PAUSED_SCRIPT_STORED 6 --scene relaxed : despite pauses
 SCRIPT_ASSIGNS 6 --scene relaxed : after a partition
+GETSET_NOT_BACKDATED 6 --scene order : commands in a healthy cluster have no order
+EXPIRE_NOT_BACKDATED 6 --scene order : commands in a healthy cluster have no order
+FIRST_UPDATE_NOT_BACKDATED 6 --scene order : commands in a healthy cluster have no order
+SECOND_UPDATE_HURRIES 6 --scene order : commands in a healthy cluster have no order
+SET_LEAVES_NO_GAP 6@3 --scene order : commands in a healthy cluster have no order
+SET_IGNORES_MICROSECONDS 6 --scene order : commands in a healthy cluster have no order
+NUMBER_STAYS_HERE 6 --scene order : commands in a healthy cluster have no order
+SET_AVOIDS_SLOW_FIRST 6 --scene order : commands in a healthy cluster have no order
+SET_OVERTAKES_REDIRECT 6 --scene order : commands in a healthy cluster have no order
+PURGED_STAYS_ANNOUNCED 6 --scene order : commands in a healthy cluster have no order
+REVERTED_KEY_NOT_WARNED 6 --scene order : commands in a healthy cluster have no order
+HIDDEN_SET_EXPIRES_KEY 6 --scene order : commands in a healthy cluster have no order
+UPDATE_PASSES_COLD_SET 300 --cold --scene order : commands in a healthy cluster have no order
 FALLBACKS_REMOVE_UNSEEN 6 --scene blind-removal : fallbacks do not refuse removal
 WATERMARK_IS_LOCAL 6 --scene cut : the watermark of node .* in partition .* omits node
 WATERMARK_SKIPS_CUT 6 --scene cut : the watermark of node .* in partition .* omits node

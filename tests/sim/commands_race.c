@@ -107,8 +107,8 @@ static void print_history(struct sim *s, const struct history *h)
     }
 }
 
-/* Plain SET and GET have no single coordinator. So a round has either one SET, which races with deletes and changes of
- * expiry, or one GET, which follows the first reply. */
+/* A round has either one SET, which races with deletes and changes of expiry, or one GET, which follows the first reply.
+ * tests/sim/order.c has the races of all commands. */
 static void race(struct sim *s, struct history *h)
 {
     unsigned racers = (unsigned)sim_range(s, 2, RACERS);
