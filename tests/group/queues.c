@@ -1,13 +1,14 @@
 /* Clients that push to two lists and wait in BLPOP, and their checkers.
  *
  * Each element is a number of its own, and each BLPOP has its number as its timeout. As in history.c, a pop
- * also deletes a row that names it, so the simulator knows which pops were committed. */
+ * also deletes a row that names it, so the simulator knows which pops were committed. Some pops publish that name. */
 #define RANDOM_STREAM RANDOM_CLIENTS
 #include "tests/group/world.h"
 
 #include "core/linearizable/data/data_effects.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
 #include "core/linearizable/group/set/group_set_impl.h"
+#include "core/protocol.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -43,8 +44,10 @@ static struct call calls[CALLS];
 static uint32_t call_count;
 static struct {
     uint32_t wait, element;
+    bool committed, published;
 } pops[POPS];
 static uint32_t pop_count;
+static uint32_t reported_pops[GROUPS]; /* pop_count at the last GROUP_MESSAGES_LOST */
 static uint32_t consumers[CONSUMERS];
 static uint32_t lengths[GROUPS][QUEUES];
 
@@ -243,6 +246,34 @@ static uint32_t resuming_waiters(const struct worker *leader)
     return bits;
 }
 
+/* Some terms should have no message. */
+static bool publishes(uint32_t pop)
+{
+    return pop % 4 == 0;
+}
+
+bool queues_wants_message(void *, uint8_t kind)
+{
+    return world.profile.queues && kind == DATA_PUBLISH;
+}
+
+void queues_emit(void *, uint32_t database, uint8_t kind, uint8_t, struct slice subject,
+                 struct slice)
+{
+    if (kind == GROUP_MESSAGES_LOST) {
+        /* A leader without memory does not name its database. */
+        for (uint32_t g = 0; g < GROUPS; g++)
+            if (g == database || database == 0)
+                reported_pops[g] = pop_count;
+    } else if (kind == DATA_PUBLISH) {
+        uint32_t pop = load_le32(subject.data + 1);
+
+        if (pops[pop].published)
+            world_fail("messages: that of pop %u is published twice", pop);
+        pops[pop].published = true;
+    }
+}
+
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker chooses these names. */
 typeof(data_request_execute_waiting) __real_data_request_execute_waiting,
     __wrap_data_request_execute_waiting;
@@ -270,8 +301,10 @@ int __wrap_data_request_execute_waiting(const struct data_keyspace *keyspace, st
         pops[pop_count].wait);
     if (pops[pop_count].element <= call_count)
         calls[pops[pop_count].element].resuming = resuming_waiters(w);
-    store_le32(mark + 1, pop_count++);
+    store_le32(mark + 1, pop_count);
     world.starving = false;
+    if (publishes(pop_count++))
+        keyspace->emit(keyspace->context, DATA_PUBLISH, slice_of(mark, sizeof mark), slice_str(""));
     ASSERT(keyspace->del(keyspace->context, slice_of(mark, sizeof mark)) == 0);
     world.starving = w->node->starving;
     return 0;
@@ -294,6 +327,7 @@ void queues_applied(const struct raft_entry *entry)
         if (push->taker != 0 && push->taker != number_of(wait))
             world_fail("no element is delivered twice: %u was popped for $%u and $%u", element,
                        push->taker, number_of(wait));
+        pops[pop].committed = true;
         wait->popped = element;
         push->taker = number_of(wait);
     }
@@ -366,6 +400,18 @@ static void check_call(const struct call *c)
                    number_of(c));
 }
 
+static void check_messages(void)
+{
+    for (uint32_t pop = 0; pop < pop_count; pop++) {
+        if (pops[pop].published && !pops[pop].committed)
+            world_fail("messages: that of pop %u is published without a commit", pop);
+        if (publishes(pop) && pops[pop].committed && !pops[pop].published &&
+            pop >= reported_pops[calls[pops[pop].wait].group] &&
+            (world.protocol == 0 || world.protocol >= PROTOCOL_EMITTED_MESSAGES))
+            world_fail("no silent loss of messages: that of pop %u is missing", pop);
+    }
+}
+
 void queues_check(void)
 {
     await_replies();
@@ -373,6 +419,7 @@ void queues_check(void)
     read_lists();
     FOR_CALLS(c)
     check_call(c);
+    check_messages();
     FOR_CALLS(c)
     if (c->kind == CALL_WAIT)
         cancel(c);

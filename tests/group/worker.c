@@ -713,6 +713,8 @@ void worker_launch(struct worker *w)
                                   .block = host_block,
                                   .fetch = host_fetch,
                                   .track = host_track,
+                                  .wants = queues_wants_message,
+                                  .emit = queues_emit,
                                   .script = host_script,
                                   .resume = host_resume,
                                   .suspend = runners_suspend};

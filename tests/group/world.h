@@ -417,6 +417,10 @@ uint32_t clients_pending(uint32_t client);
 void queues_step(void);
 void queues_reply(struct worker *w, uint64_t token, int status, struct slice reply);
 void queues_disconnect(const struct worker *w);
+/* The host's `wants` and `emit`. */
+bool queues_wants_message(void *worker, uint8_t kind);
+void queues_emit(void *worker, uint32_t database, uint8_t kind, uint8_t channels,
+                 struct slice subject, struct slice body);
 void queues_applied(const struct raft_entry *entry);
 /* Check all that the clients were told, and cancel their waits. The cluster must be healthy. */
 void queues_check(void);

@@ -721,6 +721,7 @@ void clients_drain(struct clients *c)
 {
     conn_run_arrivals(c);
     c->draining = true;
+    pubsub_stop(c->engine->pubsub);
     update_listeners(c);
     for (struct conn *conn = c->active.first; conn != NULL; conn = conn->next)
         drain(conn);

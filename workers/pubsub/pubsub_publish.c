@@ -4,6 +4,7 @@
 #include "base/glob.h"
 #include "core/linearizable/data/data_event.h"
 #include "core/linearizable/data/data_keyspace.h"
+#include "core/linearizable/group/group_set.h"
 #include "core/ring/position.h"
 #include "workers/pubsub/pubsub_impl.h"
 
@@ -270,6 +271,10 @@ bool pubsub_wants(const struct pubsub *ps, uint8_t kind)
 void pubsub_emit(struct pubsub *ps, uint32_t database, uint8_t kind, uint8_t channels,
                  struct slice subject, struct slice body)
 {
+    if (kind == GROUP_MESSAGES_LOST) {
+        pubsub_report_loss(ps);
+        return;
+    }
     if (kind == DATA_PUBLISH || kind == DATA_SPUBLISH) {
         publish_committed(ps, kind == DATA_PUBLISH ? PUBSUB_CHANNEL : PUBSUB_SHARD, subject, body,
                           NULL);

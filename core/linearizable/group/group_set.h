@@ -159,7 +159,7 @@ struct group_set_host {
 
     /* Does anybody want messages of this kind (`emit` in struct data_keyspace)? If so, `emit` gets those
      * of committed transactions, on the leader and in their order. It also gets the events that the database's
-     * own setting selects, with their data_event_channels(). */
+     * own setting selects, with their data_event_channels(), and GROUP_MESSAGES_LOST. */
     bool (*wants)(void *context, uint8_t kind);
     void (*emit)(void *context, uint32_t database, uint8_t kind, uint8_t channels,
                  struct slice subject, struct slice body);
@@ -176,6 +176,9 @@ struct group_set_host {
 #define GROUP_MISSED_TOKEN (UINT64_MAX - 1) /* likewise */
 
 #define GROUP_RUNNERS 16
+
+/* A kind for host.emit, without a subject or a body: messages of committed transactions may be lost. */
+constexpr uint8_t GROUP_MESSAGES_LOST = DATA_SPUBLISH + 1;
 
 #define GROUP_SUSPENDED    1
 #define GROUP_WAITS        2
@@ -326,6 +329,10 @@ void group_set_stopping(struct group_set *s, bool stopping);
 
 /* Does it lead a group that has another voter? A stopping worker waits a moment for false. */
 bool group_set_leads_others(const struct group_set *s);
+
+/* The worker is about to exit, so the groups that it still leads start no further batch. Returns true once they have sent the replies
+ * to all that they have executed. */
+bool group_set_finish(struct group_set *s);
 
 /* raft_force_recover() on this worker's replica, with the failover ID of its view. -ERR_NOTFOUND if it has none that is open.
  * -ERR_INVAL also if the number is above DATA_ERAS. */

@@ -9,6 +9,8 @@
  *
  * A degraded leader hands over like an unfit one, but only to a voter that is better off. Each member reports its own
  * condition, so nodes with different views cannot pass leadership back and forth. */
+#include "core/linearizable/raft/raft_transfer.h"
+
 #include "core/linearizable/raft/raft_impl.h"
 
 /* The pauses between attempts, in multiples of election_ms. */
@@ -127,6 +129,19 @@ static const struct raft_peer *best_successor(const struct raft *r)
     bool defers = !r->unfit && raft_change_removes_others_first(r) && !RAFT_BUG(LEAVERS_ALTERNATE);
 
     return choose_successor(r, (defers ? 0 : RAFT_SLOW) | RAFT_BAD_LINK | RAFT_DEGRADED);
+}
+
+bool raft_transfer_is_due(const struct raft *r)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    return r->role == RAFT_LEADER && r->leader.successor == 0 && best_successor(r) != nullptr;
+}
+
+void raft_transfer_postpone(struct raft *r, uint64_t until_ms)
+{
+    CHECK_MAGIC(r, RAFT_MAGIC);
+    ASSERT(r->role == RAFT_LEADER);
+    r->leader.handover_after_ms = r->leader.drift_after_ms = until_ms;
 }
 
 /* A damaged leader sends no snapshot, so its last entries may commit only under its successor. */

@@ -93,6 +93,27 @@ static bool has_prepared_shards(const struct shard_owner *owner)
     return memcmp(owner->prepared, (const uint8_t[SHARD_MAP_BYTES]){0}, SHARD_MAP_BYTES) != 0;
 }
 
+/* Move the messages from the end of a COMMIT's payload to those of the batch. */
+static int take_messages(struct group_batch *b, struct slice *payload)
+{
+    struct group_item subject, body;
+
+    if (payload->len < sizeof(uint32_t))
+        return -ERR_FORMAT;
+    payload->len -= sizeof(uint32_t);
+    size_t len = load_le32(payload->data + payload->len);
+
+    if (len > payload->len || b->set->host.emit == nullptr)
+        return -ERR_FORMAT;
+    payload->len -= len;
+    const struct slice messages = slice_of(payload->data + payload->len, len);
+
+    for (struct slice rest = messages; rest.len > 0;)
+        if (!group_msg_take_item(&rest, &subject) || !group_msg_take_item(&rest, &body))
+            return -ERR_FORMAT;
+    return buf_append(&b->lead->messages, messages.data, messages.len) == 0 ? 0 : -ERR_NOMEM;
+}
+
 /* The commit point. One log entry has the record and this shard's changes, so no failover separates them. */
 static void commit(const struct shard_call *c)
 {
@@ -103,6 +124,12 @@ static void commit(const struct shard_call *c)
     /* Only writes are deduplicated. A second execution would answer LOST, and the transaction would run twice. */
     if (!slice_take(&intent, SHARD_MAP_BYTES, &prepared) || !(c->b->flags & GROUP_WRITE)) {
         data_txn_fail(c->txn, -ERR_FORMAT);
+        return;
+    }
+    int rc = c->step.flags & SHARD_MESSAGES ? take_messages(c->b, &intent) : 0;
+
+    if (rc != 0) {
+        data_txn_fail(c->txn, rc);
         return;
     }
     memcpy(owner->prepared, prepared.data, prepared.len);

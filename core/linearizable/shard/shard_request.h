@@ -14,7 +14,9 @@
  *             then its pattern and its type as strings     then the id(16) of the next key, and 1 if there is one
  *   STAGE     changes of the kind ELEMENT
  *   PREPARE   the intent (shard_intent.h)
- *   COMMIT    a bit for each prepared shard, the intent
+ *   COMMIT    a bit for each prepared shard, the intent;
+ *             with SHARD_MESSAGES then the messages for
+ *             subscribers and their length(4)
  *   AWAIT     for each key, its id(16) and a revision(8)   the id of one that is ready
  *   STATUS                                                 struct shard_status
  *   PAGE                                                   struct shard_page_info, the records and the batch of a page
@@ -81,7 +83,8 @@ enum shard_step_flags {
     SHARD_ORDERED = 2048, /* INGEST: as in the goal */
     /* PING, LOCK, FETCH, RELEASE: the answer may pass uncommitted writes (group_early.h), so a grant's revision may be lost. */
     SHARD_EARLY = 4096,
-    SHARD_UNHURRIED = 8192 /* APPLY: no client waits for the answer */
+    SHARD_UNHURRIED = 8192, /* APPLY: no client waits for the answer */
+    SHARD_MESSAGES = 32768  /* COMMIT: the leader publishes the transaction's messages */
 };
 
 struct shard_id {

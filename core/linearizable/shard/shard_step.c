@@ -208,7 +208,7 @@ static void send(struct shard_txn *t, struct shard_participant *participant)
     struct slice payload = fill_step(t, participant, &step);
     uint8_t bytes[SHARD_STEP_MAX + SHARD_MAP_BYTES] = {0};
 
-    step.flags |= t->lock_flags & (SHARD_EARLY | SHARD_UNHURRIED);
+    step.flags |= t->lock_flags & (SHARD_EARLY | SHARD_UNHURRIED | SHARD_MESSAGES);
     struct slice head = shard_encode_step(&step, bytes);
 
     if (participant->op == SHARD_COMMIT) {

@@ -229,7 +229,7 @@ static void answer(struct shard_txn *t, int status, struct slice reply)
           reply);
 }
 
-/* The events follow the decision, so they are published at most once, and only if the transaction takes effect. */
+/* Messages that no COMMIT has taken follow the decision, so they are published at most once, and only if the transaction takes effect. */
 static void answer_with_reply(struct shard_txn *t)
 {
     size_t len = resp_len(&t->reply);
@@ -269,6 +269,9 @@ static void fail(struct shard_txn *t)
      * shards resolve it instead. */
     if (!is_unknown || GROUP_BUG(SHARD_ABORTS_UNKNOWN_COMMIT))
         abort_participants(t);
+    if (is_unknown && buf_len(&t->messages) > 0)
+        t->all->set->host.emit(t->all->set->host.context, t->database, GROUP_MESSAGES_LOST, 0,
+                               (struct slice){}, (struct slice){});
     answer(t, t->failure, t->failure == 0 ? buf_slice(&t->error) : slice_of(NULL, 0));
     destroy(t);
 }
@@ -384,6 +387,7 @@ static void roll_back(struct shard_txn *t)
             (struct shard_participant){.next = participant->next, .shard = participant->shard};
     }
     t->lost = t->lacks_room = false;
+    t->lock_flags &= ~(uint64_t)SHARD_MESSAGES;
     t->primary = NULL;
     t->misses = 0;
     enter(t, SHARD_PROBING);
@@ -525,6 +529,26 @@ static void execute(struct shard_txn *t)
 
 /* Deciding. */
 
+/* Nobody would notice their loss in a crash of this worker. The primary shard's leader holds them like its own (group_emit.h). */
+static void pass_messages_to_primary(struct shard_txn *t)
+{
+    struct buf *intent = &t->primary->intent;
+    size_t len = buf_len(&t->messages), total = len + sizeof(uint32_t);
+
+    if (len == 0 || ring_protocol(t->all->set->view) < PROTOCOL_EMITTED_MESSAGES ||
+        buf_len(intent) + total > LIMIT_GROUP_LARGE - SHARD_STEP_MAX - SHARD_MAP_BYTES)
+        return;
+    uint8_t *to = buf_reserve(intent, total);
+
+    if (to == nullptr)
+        return;
+    slice_copy(to, buf_slice(&t->messages));
+    store_le32(to + len, (uint32_t)len);
+    buf_filled(intent, total);
+    buf_free(&t->messages);
+    t->lock_flags |= SHARD_MESSAGES;
+}
+
 /* A client that caches must get the invalidations of its write before the reply. */
 static bool awaits_invalidations(const struct shard_txn *t)
 {
@@ -601,6 +625,7 @@ static void advance(struct shard_txn *t)
             return;
         }
         enter(t, SHARD_COMMITTING);
+        pass_messages_to_primary(t);
         shard_step_request(t, t->primary, SHARD_COMMIT);
         shard_step_send_due(t);
         return;

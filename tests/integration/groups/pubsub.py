@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Publish/subscribe and keyspace events across the workers of three nodes."""
 import contextlib
+import itertools
 import threading
 
 import lib_redis_server
-from lib import Cluster, Redis, case, equal, eventually, finish, skip
-from lib_failover import NODES, OPTIONS, connect, healthy_leader, others
+from lib import Cluster, Error, NoAnswer, Redis, case, equal, eventually, finish, skip
+from lib_failover import NODES, OPTIONS, connect, healthy_leader, others, settled_leader
 
 cluster = Cluster(nodes=3, workers=2, options=[*OPTIONS, "script_timeout=60s"])
 WORKERS = [(k, i) for k in NODES for i in range(2)]
@@ -168,9 +169,61 @@ else:
     skip("replies and keyspace events are those of redis", "redis-server is not installed")
 
 
+@contextlib.contextmanager
+def publishing(k, database, command):
+    """Sends command(N) for rising N through node K. Yields the numbers that have been acknowledged."""
+    acknowledged, stop = set(), threading.Event()
+
+    def run():
+        with cluster.redis(k) as r, contextlib.suppress(OSError, NoAnswer):
+            r("SELECT", database)
+            for first in itertools.count(0, 50):
+                numbers = range(first, first + 50)
+                replies = r.pipeline([command(n) for n in numbers])
+                acknowledged.update(n for n, reply in zip(numbers, replies) if not isinstance(reply, Error))
+                if stop.is_set():
+                    return
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        eventually("messages flow", lambda: acknowledged)
+        yield acknowledged
+    finally:
+        stop.set()
+        thread.join()
+
+
+def script(n):
+    return "EVAL", "redis.call('incr', KEYS[1]) redis.call('incr', KEYS[2]) " \
+        "redis.call('publish', 'jobs', ARGV[1])", 2, "a", "b", n
+
+
+def await_disconnect(listener):
+    with contextlib.suppress(ConnectionError, NoAnswer):
+        while True:
+            listener.read()
+
+
+@case
+def a_subscriber_misses_nothing_when_the_leader_stops():
+    leader = settled_leader(cluster)
+    first, second = others(leader)
+    with subscriber(first, 0, "SUBSCRIBE", "jobs") as listener:
+        with publishing(second, 1, script) as acknowledged:
+            cluster.run("stop", leader)
+        while acknowledged:
+            acknowledged.discard(int(listener.read()[2]))
+        equal(listener("SUBSCRIBE", "later")[-1], 2)
+    cluster.run("start", leader)
+    cluster.await_connected()
+
+
 @case
 def subscribers_outlive_the_leader_and_hear_its_successor_and_its_restart():
-    leader = healthy_leader(cluster)
+    """This leader has had no messages."""
+    leader = settled_leader(cluster)
+    healthy_leader(cluster)
     first, second = others(leader)
     with connect(cluster, first, 0) as listener, connect(cluster, second) as r:
         listener("CONFIG", "SET", "notify-keyspace-events", "Ex")
@@ -187,6 +240,42 @@ def subscribers_outlive_the_leader_and_hear_its_successor_and_its_restart():
             equal(listener("SUBSCRIBE", "again")[2], 3)
             equal(back("PUBLISH", "back", "hello"), 1)
         equal(listener.read()[2], b"hello")
+
+
+def shard_leader(database, shard):
+    return eventually("the preferred leader leads", lambda: next((
+        k for k in NODES for g in cluster.dump(k)["groups"] if g["role"] == "leader"
+        and (g["database"], g["shard"]) == (database, shard) and g["members"][0]["name"] == f"node{k}"), 0))
+
+
+@case
+def the_next_leader_disconnects_subscribers_but_not_those_of_sentinel():
+    """The messages are for nobody, so only the leader's mark reveals that some may be lost."""
+    cluster.shard(2, 2)
+    for database in (1, 2):
+        leader = shard_leader(database, 0)
+        first, second = others(leader)
+        with subscriber(first, 0, "SUBSCRIBE", "other") as listener, cluster.redis(first) as sentinel:
+            sentinel("SUBSCRIBE", "+switch-master")
+            with publishing(second, database, script):
+                cluster.run("kill", leader)
+            await_disconnect(listener)
+            while (reply := sentinel("PING"))[0] != b"pong":
+                equal(reply[1], b"+switch-master")
+        cluster.run("start", leader)
+        cluster.await_connected()
+
+
+@case
+def a_transaction_across_shards_publishes_although_its_coordinator_crashes():
+    leaders = {shard_leader(2, shard) for shard in (0, 1)}
+    coordinator, other = min(set(NODES) - leaders), min(leaders)
+    cluster.retry(other, 2, "DEL", "a", "b")
+    with subscriber(other, 0, "SUBSCRIBE", "jobs") as listener:
+        with publishing(coordinator, 2, script):
+            cluster.run("kill", coordinator)
+        for _ in range(int(cluster.retry(other, 2, "MGET", "a", "b")[0])):
+            equal(listener.read()[1], b"jobs")
 
 
 finish()

@@ -2,6 +2,9 @@
  * cannot be finished has no effect. */
 #include "core/linearizable/group/leader/group_batch.h"
 
+#include "core/linearizable/group/leader/group_emit.h"
+#include "core/linearizable/raft/raft_transfer.h"
+
 #include <stdlib.h>
 
 /* A batch ends after this many row accesses, so that the worker's other work goes on. */
@@ -17,6 +20,8 @@
 /* No batch starts while the held outcomes of waiters take this much memory. Those of watchers are not logged, so Raft
  * does not limit them. */
 #define HELD_OUTCOME_BYTES ((size_t)2 << 20)
+/* A transfer waits so many election timeouts for the deletion of the mark. */
+#define UNMARK_ELECTIONS 4
 
 /*     ┌──► IDLE ──► EXECUTING ──► STORING ──► LOGGING ──┐
  *     │              ▲     ▲         │                  │
@@ -58,6 +63,12 @@ struct machine {
     /* BATCH_IN_HOST. Between its slices, a request that can be repeated stays the oldest of its session. */
     size_t item_bytes; /* there; 0 if it has left */
     uint64_t resumed_ms;
+
+    /* Only this outlasts a batch (group_emit.h). */
+    struct {
+        bool has_mark;            /* this term's entries, or the open batch, have put it */
+        uint64_t unmark_until_ms; /* not 0: a transfer waits for the deletion of the mark */
+    } emit;
 };
 
 static struct machine *machine_of(struct group_batch *b)
@@ -452,6 +463,8 @@ static bool run_background_steps(struct group_batch *b)
 
     l->started = true;
     if (b->error == 0 && !l->era_checked)
+        group_emit_take_over(b);
+    if (b->error == 0 && !l->era_checked)
         group_sweep_era(b);
     if (b->error == 0 && !group_sweep_rewind(b))
         return false;
@@ -499,7 +512,8 @@ static void open_batch(struct machine *m, struct group_replica *r)
                                     .lead = r->lead,
                                     .rows = &r->rows,
                                     .start = group_rows_savepoint(&r->rows),
-                                    .time_ms = group_time_ms(r)}};
+                                    .time_ms = group_time_ms(r)},
+                          .emit = m->emit};
     b->keyspace = group_txn_keyspace(b);
     b->keyspace.pause = pause_request;
     b->keyspace.pause_work = (uint32_t)group_min(PAUSE_WORK, r->set->options.slice_bytes);
@@ -580,6 +594,8 @@ static void end_execution(struct machine *m)
     }
     if (b->error == 0)
         b->error = data_store_shared_state(&b->keyspace);
+    if (b->error == 0 && buf_len(&b->lead->messages) > 0 && !m->emit.has_mark)
+        m->emit.has_mark = group_emit_mark(b);
     /* The next phases copy the changes again, so a large request must be gone by then. */
     group_buffer_reset(&b->lead->script);
     enter(m, BATCH_STORING);
@@ -620,6 +636,7 @@ static void abandon(struct machine *m)
     }
     notify_ended(b);
     group_block_forget_parked(b->lead);
+    m->emit.has_mark = false;
     b->lead->started = false;
     b->lead->latest_time_ms = GROUP_NEVER; /* the batch may have stepped it back */
     if (b->error == -ERR_CORRUPT)
@@ -806,13 +823,23 @@ static uint64_t reads_due_ms(const struct group_replica *r)
     return GROUP_NEVER;
 }
 
+/* While a transfer waits, the only batch that starts is the one that deletes the mark. */
+static bool may_unmark(const struct group_replica *r)
+{
+    return r->time_agreed && raft_ready(r->raft) == 0 && !group_rows_busy(&r->rows) &&
+           !group_emit_is_due(r->lead);
+}
+
 /* When Raft or the memory stops the leader, a commit, the disk or the budget gives the replica its next turn. */
 uint64_t group_batch_due_ms(const struct group_replica *r)
 {
     const struct group_set_host *host = &r->set->host;
+    const struct machine *m = machine_of(r->lead->batch);
 
-    switch (machine_of(r->lead->batch)->phase) {
+    switch (m->phase) {
     case BATCH_IDLE:
+        if (m->emit.unmark_until_ms != 0)
+            return may_unmark(r) ? 0 : m->emit.unmark_until_ms;
         return group_min(group_budget_waits(r) ? GROUP_NEVER : start_due_ms(r),
                          r->lead->first_waiting != NULL ? reads_due_ms(r) : GROUP_NEVER);
     case BATCH_IN_HOST:
@@ -839,7 +866,7 @@ static bool may_start(struct group_replica *r)
     return false;
 }
 
-void group_batch_turn(struct group_replica *r)
+static void start_or_resume(struct group_replica *r)
 {
     ASSERT(r->life == LIFE_RUNNING && r->lead != NULL);
     if (!r->lead->serving && r->time_agreed && raft_ready(r->raft) == 0 &&
@@ -854,6 +881,48 @@ void group_batch_turn(struct group_replica *r)
     if (group_batch_is_open(r) && r->lead->first_held == NULL)
         group_progress_note(r);
     resume(machine_of(r->lead->batch), r, waits);
+}
+
+static void unmark(struct machine *m, struct group_replica *r)
+{
+    open_batch(m, r);
+    m->after_sweep = m->batch.start;
+    m->emit.has_mark = false;
+    group_emit_unmark(&m->batch);
+    end_execution(m);
+    resume(m, r, false);
+}
+
+/* Rule 2 of group_emit.h. If the time runs out, the successor finds the mark. */
+static void prepare_transfer(struct machine *m, struct group_replica *r)
+{
+    if (m->phase != BATCH_IDLE) {
+        start_or_resume(r);
+    } else {
+        group_budget_leave(r);
+        if (may_unmark(r))
+            unmark(m, r);
+    }
+    if (!m->emit.has_mark || r->damaged || r->set->now_ms >= m->emit.unmark_until_ms) {
+        m->emit.unmark_until_ms = 0;
+        raft_transfer_postpone(r->raft, 0);
+    }
+}
+
+void group_batch_turn(struct group_replica *r)
+{
+    struct machine *m = machine_of(r->lead->batch);
+
+    if (m->emit.unmark_until_ms != 0) {
+        prepare_transfer(m, r);
+        return;
+    }
+    start_or_resume(r);
+    if (m->emit.has_mark && !r->damaged && raft_transfer_is_due(r->raft)) {
+        m->emit.unmark_until_ms =
+            r->set->now_ms + UNMARK_ELECTIONS * (uint64_t)r->set->options.election_ms;
+        raft_transfer_postpone(r->raft, m->emit.unmark_until_ms);
+    }
 }
 
 bool group_batch_is_open(const struct group_replica *r)

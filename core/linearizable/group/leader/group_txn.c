@@ -3,9 +3,10 @@
 
 #include "core/linearizable/data/data_event.h"
 #include "core/linearizable/data/data_txn.h"
+#include "core/linearizable/group/leader/group_emit.h"
 #include "core/protocol.h"
 
-/* A batch drops its messages for subscribers beyond this many bytes. */
+/* A batch drops its messages for subscribers beyond this many bytes, and reports their loss. */
 #define MESSAGE_BYTES (LIMIT_PUBSUB_SCRIPT + (16u << 20))
 
 /* Each read of the leader passes the spans that are not applied yet. */
@@ -164,9 +165,13 @@ void group_txn_hold_message(const struct group_set *s, struct buf *messages, uin
     size_t size = subject.len + body.len + (size_t)2 * (1 + VARINT_MAX);
     uint8_t channels = events != 0 ? data_event_channels(events, kind) : 0;
 
-    if (s->host.wants == NULL || (channels == 0 && !s->host.wants(s->host.context, kind)) ||
-        buf_len(messages) + size > MESSAGE_BYTES || buf_reserve(messages, size) == NULL)
+    if (s->host.wants == NULL || (channels == 0 && !s->host.wants(s->host.context, kind)))
         return;
+    if (buf_len(messages) + size > MESSAGE_BYTES || buf_reserve(messages, size) == NULL) {
+        if (buf_len(messages) <= MESSAGE_BYTES) /* otherwise it ends with a report already */
+            group_emit_hold_loss(s, messages);
+        return;
+    }
     add_message_item(messages, kind, subject);
     add_message_item(messages, channels, body);
 }

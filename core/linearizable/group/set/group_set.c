@@ -297,6 +297,29 @@ bool group_set_leads_others(const struct group_set *s)
     return false;
 }
 
+static bool owes_replies(const struct group_replica *r)
+{
+    GROUP_FOR_SESSIONS (r->lead, session)
+        if (session->first_unsent != nullptr)
+            return true;
+    return r->lead->first_held != nullptr || group_batch_is_open(r);
+}
+
+bool group_set_finish(struct group_set *s)
+{
+    bool finished = true;
+
+    GROUP_FOR_DUE (g, &s->pinging, 0, 0) {
+        struct group_replica *r = &s->replicas[g.number];
+
+        if (r->lead == nullptr)
+            continue;
+        r->lead->retry_ms = GROUP_NEVER;
+        finished &= !owes_replies(r);
+    }
+    return finished;
+}
+
 int group_set_submit(struct group_set *s, struct group_id id, struct group_pipeline *pipeline,
                      uint64_t token, uint32_t flags, struct slice request)
 {
