@@ -114,8 +114,8 @@ struct group_replica {
     struct group_lead *lead; /* NULL unless it leads */
     uint64_t elected_ms;     /* while it leads */
     struct group_share share;
-    uint64_t requests;             /* that it has executed */
-    struct group_inquiry *inquiry; /* NULL unless it asks the voters about a power cut */
+    uint64_t requests;                 /* that it has executed */
+    struct group_inquiry *inquiry;     /* NULL unless it asks the voters about a power cut */
     struct group_era_check *era_check; /* NULL unless it asks whether a later era exists */
 
     /* ../follower/ keeps both. */

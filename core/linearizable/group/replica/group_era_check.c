@@ -14,7 +14,6 @@
 
 #include "core/linearizable/group/link/group_link.h"
 #include "core/protocol.h"
-#include "core/ring/datacenter.h"
 
 #include <stdlib.h>
 
@@ -185,6 +184,6 @@ void group_era_check_on_answer(struct group_replica *r, uint16_t member,
     if (m->vouches)
         group_era_check_end(r);
     /* A newer ring may have a node that this view lacks, and the new era may have moved there. */
-    else if (datacenter_is_remote(view, member) || m->ring_epoch <= view->epoch)
+    else if (member >= view->member_count || m->ring_epoch <= view->epoch)
         r->era_check->answered[member] = true;
 }
