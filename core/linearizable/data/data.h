@@ -334,6 +334,11 @@ bool data_watch_holds(struct data_txn *txn, struct slice key, struct data_watch 
  * -ERR_INVAL unless `era` is above the current era and below DATA_ERAS. */
 void data_start_era(struct data_txn *txn, uint32_t era);
 
+/* Like a new era, but it skips only some of the current one's revisions, so about 256 steps use up one era. No earlier lease can be
+ * renewed, and the change stream starts again. An earlier WATCH may still hold, so no connection may outlive a step. `name` is
+ * not 0, and becomes state.step. Only for a leader. */
+void data_step_era(struct data_txn *txn, uint64_t name);
+
 /* Background steps. Only the leader runs them, each in a transaction of its own, and it logs their
  * effects like any others. `most` is at most LIMIT_DATA_STEP. */
 

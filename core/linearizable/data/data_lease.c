@@ -131,7 +131,10 @@ bool data_lease_argument(struct data_call *call, uint32_t i, struct data_lease *
 
     if (!data_call_integer(call, i, &id))
         return false;
-    if (((uint64_t)id >> DATA_COUNTER_BITS == era || COORD_BUG(GROUP_LEASE_OUTLIVES_ERA)) &&
+    bool is_current =
+        (uint64_t)id >> DATA_COUNTER_BITS == era && (uint64_t)id > call->txn->state.step_revision;
+
+    if ((is_current || COORD_BUG(GROUP_LEASE_OUTLIVES_ERA)) &&
         data_lease_load(call->txn, (uint64_t)id, lease))
         return check_owner(call, lease);
     resp_errorf(call->reply, "NOLEASE lease %lld has ended or was never granted", (long long)id);

@@ -12,6 +12,7 @@
 #define FORMAT_COORDINATES 0x82
 #define FORMAT_COUNTS      0x83
 #define FORMAT_FIELDS      0x84
+#define FORMAT_STEPPED     0x85
 
 #define HEAD_HAS_LEASE       0x80
 #define HEAD_HAS_BYTES       0x40
@@ -24,7 +25,8 @@ static_assert(LIMIT_STRING / DATA_EXTENT < UINT16_MAX, "a head can count its ext
     {                                                                                              \
         &(s)->time_ms, &(s)->revision, &(s)->flushed_revision, &(s)->epoch, &(s)->generation,      \
             &(s)->keys, &(s)->expiring, &(s)->loading, &(s)->restore_eras, &(s)->leases,           \
-            &(s)->changes_floor, &(s)->changes_bytes, &(s)->bytes, &(s)->expiring_hashes           \
+            &(s)->changes_floor, &(s)->changes_bytes, &(s)->bytes, &(s)->expiring_hashes,          \
+            &(s)->step, &(s)->step_revision                                                        \
     }
 
 #define SHARD_FIELDS(s)                                                                            \
@@ -49,6 +51,7 @@ static size_t state_fields(uint8_t format)
 {
     return format == FORMAT_COUNTS        ? 13
            : format == FORMAT_FIELDS      ? 14
+           : format == FORMAT_STEPPED     ? 16
            : format == FORMAT             ? 7
            : format == FORMAT_RESTORED    ? 9
            : format == FORMAT_COORDINATES ? 12
@@ -207,7 +210,9 @@ size_t data_row_encode_state(const struct data_state *state, uint8_t out[DATA_ST
     uint64_t has_tail = state->config.import.token | state->config.everysec;
 
     ASSERT(state->coordinates || !state->counts);
-    out[0] = state->counts        ? (state->expiring_hashes != 0 ? FORMAT_FIELDS : FORMAT_COUNTS)
+    ASSERT(state->counts || state->step == 0);
+    out[0] = state->step != 0     ? FORMAT_STEPPED
+             : state->counts      ? (state->expiring_hashes != 0 ? FORMAT_FIELDS : FORMAT_COUNTS)
              : state->coordinates ? FORMAT_COORDINATES
              : restored           ? FORMAT_RESTORED
                                   : FORMAT;

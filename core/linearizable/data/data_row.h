@@ -31,6 +31,7 @@
  * A shard that takes part in a split has all eleven, and then splitting, foreign_keys and foreign_expiring.
  * A database that has followed a Redis has all fourteen, and then the record data_import.
  * One with durability everysec has that record in any case, and then the varint 1. That needs PROTOCOL_EVERYSEC.
+ * After a step within an era, the format is 0x85: expiring_hashes, step and step_revision follow bytes. That needs PROTOCOL_ERA_STEPS.
  * The varint loading also holds 2 * filling, which needs PROTOCOL_ROW_BATCHES.
  *
  * HEAD. One row per user key.
@@ -110,11 +111,14 @@
 #define DATA_COUNTER_BITS 46
 #define DATA_ERAS         128u
 
+/* A step within an era (data_step_era()) skips at least 2^DATA_STEP_BITS revisions. */
+#define DATA_STEP_BITS 36
+
 /* Bytes of the keys above before the part that follows the table byte. */
 #define DATA_TABLE_PREFIX 10u
 
 /* Bytes of an encoded state, and of an encoded head before its name. */
-#define DATA_STATE_MAX (9 + 31 * VARINT_MAX)
+#define DATA_STATE_MAX (9 + 33 * VARINT_MAX)
 #define DATA_HEAD_MAX  (1 + 10 * VARINT_MAX)
 
 enum data_space {
@@ -261,9 +265,11 @@ struct data_state {
     uint64_t changes_floor; /* the change stream is complete after this revision */
     uint64_t changes_bytes; /* of its segments */
 
-    bool counts;              /* the format is 0x83 or 0x84; otherwise the fields below are 0 */
+    bool counts;              /* the format is 0x83 or later; otherwise the fields below are 0 */
     uint64_t bytes;           /* of the names and values of all keys (data_count.h) */
     uint64_t expiring_hashes; /* that have a field with an expiry; counted along with `bytes` */
+    uint64_t step,
+        step_revision; /* the name of the last data_step_era(), and where it has led; or 0 */
     struct data_config config;
     uint64_t evicted;     /* keys, since the database was created */
     uint64_t count_phase; /* enum data_count_phase */

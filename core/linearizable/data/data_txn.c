@@ -662,6 +662,28 @@ void data_start_era(struct data_txn *txn, uint32_t era)
         txn->state.changes_floor = txn->state.revision = (uint64_t)era << DATA_COUNTER_BITS;
 }
 
+void data_step_era(struct data_txn *txn, uint64_t name)
+{
+    struct data_state *state = &txn->state;
+    uint64_t era = state->revision >> DATA_COUNTER_BITS;
+    uint64_t next = ((state->revision >> DATA_STEP_BITS) + 2) << DATA_STEP_BITS;
+
+    ASSERT(name != 0);
+    if (txn->error != 0)
+        return;
+    /* Half of the era must remain for writes. */
+    if (next - (era << DATA_COUNTER_BITS) > COUNTER_MAX / 2 && era + 1 < DATA_ERAS) {
+        next = (era + 1) << DATA_COUNTER_BITS;
+        state->restore_eras++;
+    }
+    /* The last era may have no room left. Its revisions then go on without a gap. */
+    if (next >> DATA_COUNTER_BITS >= DATA_ERAS)
+        next = state->revision;
+    state->changes_floor = state->step_revision = state->revision = next;
+    state->step = name;
+    data_txn_save_state(txn);
+}
+
 void data_rewind_time(struct data_txn *txn)
 {
     uint64_t now_ms = txn->keyspace->now_ms(txn->keyspace->context);

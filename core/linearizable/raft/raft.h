@@ -212,7 +212,7 @@ int raft_transfer(struct raft *r, const struct node_id *to);
  * LOSE ACKNOWLEDGED WRITES. The administrator vouches that the missing members are stopped. Choose the
  * survivor with the greatest (era, last_term, last_index) among those that are `recoverable`, and a
  * rank above that of every era the group ever had. An empty replica starts an empty history. The era exists once the next sync is done.
- * A sole voter whose node ID has changed may give its current rank, and then keeps its era.
+ * A sole member whose node ID or voter ID has changed may give its current rank. Its era is then raft_era_step().
  * -ERR_INVAL: the rank is too low. -ERR_CORRUPT: not recoverable. Or the append callback's error. */
 int raft_force_recover(struct raft *r, uint32_t rank);
 

@@ -402,18 +402,18 @@ int raft_force_recover(struct raft *r, uint32_t rank)
     raft_check(r);
     if (!raft_change_recoverable(r))
         return -ERR_CORRUPT;
-    bool keeps_era = rank == raft_era_rank(r->vote.era) && r->config.count == 1 &&
-                     r->config.members[0].voter == r->vote.voter &&
-                     !node_id_equal(&r->config.members[0].node, &r->options.node);
+    bool steps = rank == raft_era_rank(r->vote.era) && r->config.count == 1 &&
+                 (r->config.members[0].voter != r->vote.voter ||
+                  !node_id_equal(&r->config.members[0].node, &r->options.node));
 
-    if (rank <= raft_era_rank(r->vote.era) && !keeps_era)
+    if (rank <= raft_era_rank(r->vote.era) && !steps)
         return -ERR_INVAL;
     struct raft_config next = {.era = (uint64_t)rank << 32 | (uint32_t)rand_next(&r->rand),
                                .count = 1,
                                .members = {{.node = r->options.node, .voter = r->vote.voter}}};
 
-    if (keeps_era)
-        next.era = r->vote.era;
+    if (steps)
+        next.era = raft_era_step(r->vote.era);
     if (r->base.index == 0) {
         r->vote.era = next.era;
         next.index = 1;

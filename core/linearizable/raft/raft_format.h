@@ -84,6 +84,12 @@ static inline uint32_t raft_era_number(uint64_t era)
     return raft_rank_number(raft_era_rank(era));
 }
 
+/* The next higher era whose lowest 16 bits are set. It has the same rank, unless the random bits are used up. */
+static inline uint64_t raft_era_step(uint64_t era)
+{
+    return (era + 1) | UINT16_MAX;
+}
+
 /* Write the entry, without its index, to `out`, which has room for its data and
  * RAFT_ENTRY_OVERHEAD. Returns the number of bytes written. */
 size_t raft_entry_encode(const struct raft_entry *entry, uint8_t *out);

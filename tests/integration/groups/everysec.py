@@ -7,6 +7,7 @@ import fcntl
 import glob
 import itertools
 import os
+import re
 import select
 import shutil
 import signal
@@ -75,6 +76,14 @@ class Machines:
     def set(self, database: int, durability: str) -> None:
         words = ["-p", self.cluster.port(1), "database", "set", database, "durability", durability]
         subprocess.run([f"{BUILD}/clockwise", *map(str, words)], check=True, capture_output=True)
+
+    def force_era(self, database: int, era: int) -> None:
+        words = [f"{BUILD}/clockwise", "-p", str(self.cluster.port(1)), "cluster", "force-recover", str(database),
+                 "era", str(era)]
+
+        def plan() -> list[str]:
+            return re.findall(r"commit \w{16}", subprocess.run(words, capture_output=True, text=True).stdout)
+        subprocess.run([*words, *eventually("a plan to recover", plan)[0].split()], check=True, capture_output=True)
 
     def write(self, *databases: int) -> None:
         for database, _ in itertools.product(databases, range(20)):
@@ -269,6 +278,45 @@ def a_single_node_and_its_copy_return_too_and_a_clean_stop_needs_no_era() -> Non
     shutil.copytree(f"{data}.original", data)
     one.start([1])
     one.expect({CACHE: 3}, CACHE)
+    one.cluster.destroy()
+
+
+@case
+def power_cuts_of_a_single_node_do_not_use_up_the_eras() -> None:
+    one = Machines(1)
+    one.write(CACHE)
+    one.cluster.run("stop", 1)
+    with open(f"{one.cluster.data_dir(1)}/groups/{CACHE}/control", "r+b") as f:
+        f.write(b"x" * 64)  # only a database without a leader can be recovered
+    one.cluster.run("start", 1, "--no-wait")
+    one.force_era(CACHE, 31)
+    one.set(CACHE, "everysec")
+    for _ in range(2):
+        one.skip_syncs(CACHE)
+        lease = one.cluster.retry(1, CACHE, "CW.LEASE", "GRANT", 600_000)
+        one.skip_syncs(CACHE)
+        latest = write_without_syncs(one, CACHE)
+        revision = one.cluster.retry(1, CACHE, "CW.REVISION")
+        one.cut_power([1])
+        disks.heal(ALL_DISKS)
+        one.start([1])
+        assert set(one.lost(CACHE)) <= set(latest)
+        assert one.cluster.retry(1, CACHE, "CW.REVISION") > revision
+        with one.cluster.redis(1) as r:
+            replies = r.pipeline([("SELECT", CACHE), ("CW.LEASE", "RENEW", lease), ("CW.CHANGES", revision)])
+        equal([str(reply).split()[0] for reply in replies[1:]], ["NOLEASE", "COMPACTED"])
+    lease = one.cluster.retry(1, CACHE, "CW.LEASE", "GRANT", 600_000)
+    one.kill([1])
+    one.start([1])
+    one.cluster.retry(1, CACHE, "CW.LEASE", "RENEW", lease)
+    one.expect({CACHE: 31}, CACHE)
+
+    one.cluster.shard(CACHE, 2)  # the first shard cannot take a step, so it syncs
+    one.write(CACHE)
+    one.cut_power([1])
+    one.start([1])
+    one.lost(CACHE)
+    equal([g["era"] for g in one.replicas(1, CACHE) if g.get("shard", 0) == 0], [31])
     one.cluster.destroy()
 
 

@@ -81,11 +81,16 @@ def copies_of_copies_do_not_use_up_the_eras():
     tool(db2, "cluster", "force-recover", "1", "era", "47", "commit", plan)
     for generation, (original, copy) in enumerate(((db2, db3), (db3, db2), (db2, db3)), 1):
         before = ids(original)
+        lease = call(original, 1, "CW.LEASE", "GRANT", 600_000)
         original.stop()
         copy.wipe()
         shutil.copytree(original.data, copy.data)
         equal(call(start(copy).serves(1), 1, "INCR", "generation"), generation)
-        equal("keeps its era" in copy.log(), generation > 1)
+        revision = call(copy, 1, "CW.REVISION")
+        assert revision > lease + 2**36
+        equal(revision >> 46, 47, "the era")
+        with copy.connect() as client:
+            assert "NOLEASE" in str(client.pipeline([("SELECT", 1), ("CW.LEASE", "RENEW", lease)]))
         equal(ids(copy) & before, set())
         equal(re.findall(r"Z E .*copy.*", copy.log()), [])
 

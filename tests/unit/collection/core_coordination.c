@@ -7,6 +7,8 @@
 #include "core/linearizable/waiters/group_patterns.h"
 #include "tests/unit/kit/data_test_kit.h"
 
+#include <inttypes.h>
+
 static struct buf changes;
 static struct data_leader leader;
 static struct data_settings settings;
@@ -169,6 +171,33 @@ static void a_lock_has_one_holder_and_rising_tokens(void **state)
     expect_error("cw.lease renew 2", "NOLEASE");
     expect("cw.holder n", "*2\r\n$0\r\n\r\n:6");
     expect_error("cw.changes \1* 7", "COMPACTED");
+}
+
+static void steps_end_leases_and_raise_revisions_for_many_times_the_number_of_eras(void **)
+{
+    constexpr uint32_t first_era = 47;
+    constexpr uint64_t steps = 2000;
+
+    data_start_era(database_begin(&db), first_era);
+    assert_int_equal(database_end(&db), 0);
+    for (uint64_t step = 1; step <= steps; step++) {
+        assert_int_equal(run("cw.lease grant 1000")[0], ':');
+        const uint64_t lease = db.txn.state.revision;
+
+        assert_int_not_equal(run("cw.lease renew %" PRIu64, lease)[0], '-');
+        store_changes();
+        data_step_era(database_begin(&db), step);
+        assert_int_equal(database_end(&db), 0);
+        assert_memory_equal(run("cw.lease renew %" PRIu64, lease), "-NOLEASE", 8);
+        const struct data_state *state = &db.txn.state;
+        const uint64_t era = state->revision >> DATA_COUNTER_BITS;
+
+        assert_int_equal(state->step, step);
+        assert_true(state->revision > lease + (UINT64_C(1) << DATA_STEP_BITS));
+        assert_int_equal(state->changes_floor, state->revision);
+        assert_int_equal(era, first_era + state->restore_eras);
+        assert_int_equal(era, first_era + step / 256);
+    }
 }
 
 static void bounds_give_errors(void **state)
@@ -411,6 +440,7 @@ int main(void)
         LEADER_TEST(a_lease_keeps_its_owner_and_an_old_one_has_none),
         LEADER_TEST(a_new_leader_gives_every_lease_its_full_time),
         LEADER_TEST(a_lock_has_one_holder_and_rising_tokens),
+        LEADER_TEST(steps_end_leases_and_raise_revisions_for_many_times_the_number_of_eras),
         LEADER_TEST(bounds_give_errors),
         LEADER_TEST(the_option_shard_must_name_this_shard_and_is_no_key),
         LEADER_TEST(the_change_stream_begins_when_a_leader_converts_an_old_state),

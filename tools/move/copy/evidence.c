@@ -149,6 +149,18 @@ uint16_t evidence_count_shards(const struct reply *reply)
                                1, LIMIT_SHARDS);
 }
 
+/* A byte that changes with the era, and with a step within one (core/linearizable/group/group_era.h). Only late eras have steps.
+ * The factor keeps the steps from looking like one of the next eras. */
+static uint8_t era_of(uint64_t revision)
+{
+    constexpr uint64_t first_with_steps = 30;
+    constexpr uint64_t factor = 38;
+    uint64_t era = revision >> DATA_COUNTER_BITS;
+    uint64_t skipped = (revision - (era << DATA_COUNTER_BITS)) >> DATA_STEP_BITS;
+
+    return (uint8_t)(era < first_with_steps ? era : era + factor * (skipped / 2));
+}
+
 bool evidence_read_eras(struct copy *c, struct server *s, struct position_eras *eras)
 {
     char digits[NUMBER_INT64_SIZE];
@@ -170,7 +182,7 @@ bool evidence_read_eras(struct copy *c, struct server *s, struct position_eras *
                        s->database, c->why);
             return false;
         }
-        now.of_shard[i] = (uint8_t)((uint64_t)reply->number >> DATA_COUNTER_BITS);
+        now.of_shard[i] = era_of((uint64_t)reply->number);
     }
     *eras = now;
     return true;

@@ -13,6 +13,7 @@
 #include "core/available/update/update.h"
 #include "core/linearizable/data/data_txn.h"
 #include "core/linearizable/dispatch/group_dispatch.h"
+#include "core/linearizable/group/group_era.h"
 #include "core/linearizable/group/group_name.h"
 #include "ipc/recover_request.h"
 #include "store/fs/boot.h"
@@ -452,10 +453,9 @@ static void recover_copy(struct group_host *h, struct group_id group, bool lost_
     if (s.member_count != 1 || (s.members[0].voter != s.voter && !lost_power) ||
         node_id_equal(&s.members[0].node, &h->w->node_id))
         return;
-    if (s.era >= LAST_ERA_FOR_COPIES)
-        log_notice("%s: the copy keeps its era, so it may repeat the original's fencing tokens",
-                   group_name(group).text);
-    int rc = group_set_force_recover(h->set, group, s.era + (s.era < LAST_ERA_FOR_COPIES));
+    bool steps = s.era >= LAST_ERA_FOR_COPIES &&
+                 group_era_may_step(&h->w->view, group, s.member_count, lost_power);
+    int rc = group_set_force_recover(h->set, group, s.era + !steps);
 
     if (rc != 0)
         log_error("%s: the copy cannot start an era: %s", group_name(group).text, err_text(rc));

@@ -2,11 +2,13 @@
 #include "core/linearizable/group/leader/group_batch.h"
 
 #include "core/linearizable/data/data_change.h"
+#include "core/linearizable/group/group_era.h"
 #include "core/linearizable/group/group_fragment.h"
 #include "core/protocol.h"
 
 /* Rule 1 of group_everysec.h. The recovery after a power cut must find no split half undone, so a shard syncs until it is open.
- * A sole voter that waits for others syncs too, or the power cut of one node would lose writes. */
+ * A sole voter that waits for others syncs too, or the power cut of one node would lose writes. So does a group that
+ * has no era left for a power cut (group_era.h). */
 static bool skips_sync(struct group_batch *b)
 {
     const struct data_state *state = &b->shared.state;
@@ -16,9 +18,14 @@ static bool skips_sync(struct group_batch *b)
         l->is_everysec =
             (state->config.everysec && (l->data.shard == 0 || state->shard_bits != 0)) ||
             (l->is_everysec && GROUP_BUG(EVERYSEC_CANNOT_END));
-    return l->is_everysec && !b->needs_sync &&
-           (b->replica->wanted_count == 1 ||
-            raft_config_voters(raft_members(b->replica->raft)) > 1);
+    if (!l->is_everysec || b->needs_sync)
+        return false;
+    const struct group_replica *r = b->replica;
+    const struct raft_config *config = raft_members(r->raft);
+
+    return (r->wanted_count == 1 || raft_config_voters(config) > 1) &&
+           (raft_era_number(l->era) < group_era_last(r->group) ||
+            group_era_may_step(b->set->view, r->group, config->count, true));
 }
 
 /* The last request of an ordinary batch takes it a little beyond batch_bytes, which is one slice too. */

@@ -11,6 +11,7 @@
 #include "core/linearizable/data/data_evict.h"
 #include "core/linearizable/data/data_script.h"
 #include "core/linearizable/data/data_split.h"
+#include "core/linearizable/group/group_era.h"
 #include "core/linearizable/lock/data_cmd_lease.h"
 #include "core/linearizable/stream/stream_sweep.h"
 #include "core/linearizable/value/data_value.h"
@@ -76,6 +77,11 @@ void group_sweep_era(struct group_batch *b)
 
     if (era > txn.state.revision >> DATA_COUNTER_BITS)
         data_start_era(&txn, era);
+    if (group_era_is_step(b->lead->era) && txn.state.step != b->lead->era &&
+        ring_protocol(b->set->view) >= PROTOCOL_ERA_STEPS) {
+        data_step_era(&txn, b->lead->era);
+        b->needs_sync = true; /* the next step must start from this one */
+    }
     if (!end_step(b, GROUP_JOB_STATE, &txn))
         group_note_error(b, -ERR_AGAIN);
 }

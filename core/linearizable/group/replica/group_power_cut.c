@@ -10,6 +10,7 @@
 #include "core/linearizable/group/replica/group_replica.h"
 
 #include "base/hash.h"
+#include "core/linearizable/group/group_era.h"
 #include "core/linearizable/group/link/group_link.h"
 
 #include <stdlib.h>
@@ -17,11 +18,6 @@
 #define ABSENT_WAIT_MS   30000
 #define UNSYNCED_MS      1000
 #define REPORT_ELECTIONS 25 /* a report counts for this many times election_ms */
-
-/* Later eras of shard 0 would not protect a split (shard_split_txn.c). Another shard is bootstrapped in an era of up to 64. The
- * rest remains for the operator. */
-#define LAST_ERA       31
-#define LAST_SHARD_ERA (64 + LAST_ERA)
 
 struct group_inquiry {
     uint64_t config_index;
@@ -222,15 +218,17 @@ void group_power_cut_turn(struct group_replica *r)
         return;
     const struct raft_config *config = raft_members(r->raft);
     const struct tally t = count_reports(r, &own);
-    uint32_t voters = raft_config_voters(config), era = raft_era_number(own.era) + 1;
-    bool may_start =
-        own.recoverable && era <= (group_shard(r->group) == 0 ? LAST_ERA : LAST_SHARD_ERA);
+    uint32_t voters = raft_config_voters(config), last = group_era_last(r->group);
+    bool steps = raft_era_number(own.era) >= last &&
+                 group_era_may_step(s->view, r->group, config->count, true);
+    uint32_t era = raft_era_number(own.era) + !steps;
+    bool may_start = own.recoverable && (steps || era <= last + GROUP_SPARE_ERAS);
     bool is_chosen = GROUP_BUG(EVERYSEC_NO_PLEDGES)
                          ? should_pledge(r, &t, voters)
                          : own.pledge == pledge_to(own_node(r)) && 2 * t.pledged > voters;
 
     if (may_start && is_chosen && group_set_force_recover(s, r->group, era) == 0) {
-        ASSERT(raft_era_number(raft_era(r->raft)) == era && raft_synced_pledge(r->raft) == 0);
+        ASSERT(raft_era(r->raft) > own.era && raft_synced_pledge(r->raft) == 0);
         s->host.event(s->host.context, r->group, GROUP_EVENT_REVIVED);
         return;
     }
