@@ -2,10 +2,12 @@
  * workers.
  *
  * In a linearizable database, these writes are committed. So the command asks the leader for its commit index and for
- * the replicas that have synced the log that far (CW.COPIES). It repeats the question with that index until there are
- * enough, or its timeout ends. It does so for each shard that the connection may have written. In the available database nobody follows a write after its reply, so the count is the
- * lowest number of acknowledgements that a write of the connection has had. */
+ * the replicas that have the log that far (CW.COPIES). For WAITAOF they must have synced it. The command repeats the question with
+ * that index until there are enough, or its timeout ends. It does so for each shard that the connection may have written. In the
+ * available database nobody follows a write after its reply, so the count is the lowest number of acknowledgements that a write of
+ * the connection has had. */
 #include "base/check.h"
+#include "core/protocol.h"
 #include "ipc/resp_split.h"
 #include "workers/client/conn_impl.h"
 #include "workers/commands/cmd.h"
@@ -148,16 +150,20 @@ static void answer_copies(struct pending *p, uint32_t database, const struct coo
     }
 }
 
-static enum call_result query_leader(struct call *call, uint32_t database)
+static enum call_result query_leader(struct call *call, const struct wanted *w, uint32_t database)
 {
     struct conn_wait *wait = &call->conn->wait;
     char index[24];
 
     snprintf(index, sizeof index, "%" PRIu64, wait->index);
-    const struct slice argv[] = {slice_str("cw.copies"), slice_str(index)};
+    const struct slice argv[] = {slice_str("cw.copies"), slice_str(index), slice_str("unsynced")};
+    const struct ring_view *view = call->engine->view;
+    bool counts_unsynced =
+        !w->synced && view != NULL && ring_protocol(view) >= PROTOCOL_UNSYNCED_COPIES;
     struct database_target target = database_target_direct(group_of_shard(database, wait->shard));
 
-    if (database_send_step(call, &target, 0, answer_copies, 2, argv) == CALL_AGAIN)
+    if (database_send_step(call, &target, 0, answer_copies, 2 + counts_unsynced, argv) ==
+        CALL_AGAIN)
         return CALL_AGAIN;
     wait->phase = WAIT_ASKED;
     conn_stall(call->conn, CONN_ORDER);
@@ -244,7 +250,7 @@ static enum call_result wait_for_replicas(struct call *call, bool synced)
     }
     if (wait->databases == 0)
         return reply(call, &w, wait->least);
-    return query_leader(call, (uint32_t)__builtin_ctz(wait->databases));
+    return query_leader(call, &w, (uint32_t)__builtin_ctz(wait->databases));
 }
 
 enum call_result cmd_wait(struct call *call)

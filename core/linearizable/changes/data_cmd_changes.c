@@ -78,14 +78,20 @@ void data_cmd_revision(struct data_call *call)
 void data_cmd_copies(struct data_call *call)
 {
     const struct data_leader *leader = call->txn->keyspace->leader;
+    bool synced = call->argc == 2;
     int64_t argument;
 
+    if (!synced && (call->argc > 3 || !data_call_is(call->argv[2], "unsynced"))) {
+        resp_error(call->reply, "ERR syntax error");
+        return;
+    }
     if (!data_txn_needs_leader(call->txn) ||
         !data_call_integer_in(call, 1, 0, INT64_MAX, DATA_NOT_POSITIVE, &argument))
         return;
     uint64_t index = (uint64_t)argument;
-    uint32_t copies =
-        leader != NULL && leader->copies != NULL ? leader->copies(leader->replica, &index) : 0;
+    uint32_t copies = leader != NULL && leader->copies != NULL
+                          ? leader->copies(leader->replica, &index, synced)
+                          : 0;
 
     /* The reply must not wait for the sync that the count has started, or a client could not time out. */
     call->txn->declares_dependencies = true;

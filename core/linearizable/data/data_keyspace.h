@@ -125,8 +125,8 @@ struct data_leader {
     bool
         guarded; /* those are not 0, or there are locks: the keyspace's `request_lock` must be asked */
 
-    /* How many replicas have synced the log up to *index. 0 is replaced by the commit index. May be NULL. */
-    uint32_t (*copies)(void *replica, uint64_t *index);
+    /* How many replicas have acknowledged the log up to *index, or have `synced` it. 0 is replaced by the commit index. May be NULL. */
+    uint32_t (*copies)(void *replica, uint64_t *index, bool synced);
     void *replica;
 
     /* `now_ms` is monotonic, and was read after the current request had arrived. The lease clock is `paused_ms` behind it.

@@ -185,7 +185,7 @@ def only_the_chosen_databases_skip_syncs_and_a_kill_loses_nothing() -> None:
 
 
 @case
-def waitaof_counts_a_copy_only_after_its_sync() -> None:
+def waitaof_counts_a_copy_only_after_its_sync_and_wait_needs_none() -> None:
     for database in (CACHE, SHARDED):
         with three.cluster.redis(1) as r:
             r("SELECT", database)
@@ -199,6 +199,7 @@ def waitaof_counts_a_copy_only_after_its_sync() -> None:
                 equal(r.read(), "OK")
                 return is_early
             eventually("a write waits for no sync", write_early)
+            assert r("WAIT", 1, 0) >= 1
             equal(r("WAITAOF", 1, 0, 100), [0, 0])
             disks.heal(ALL_DISKS)
             equal(r("WAITAOF", 1, 2, 0), [1, 2])

@@ -18,7 +18,7 @@ static uint64_t update_synced(const struct group_copies *c, struct group_synced_
     return group_min(m->synced, acknowledged);
 }
 
-uint32_t group_copies_count(void *replica, uint64_t *index)
+uint32_t group_copies_count(void *replica, uint64_t *index, bool synced)
 {
     const struct group_replica *r = replica;
     const struct raft_config *config = raft_members(r->raft);
@@ -32,10 +32,11 @@ uint32_t group_copies_count(void *replica, uint64_t *index)
         const struct raft_member *member = &config->members[i];
         uint64_t reached = raft_member_synced(r->raft, &member->node);
 
-        reached = update_synced(c, &c->members[i], member->voter, reached);
+        if (synced)
+            reached = update_synced(c, &c->members[i], member->voter, reached);
         copies += reached >= *index;
     }
-    if (c->strict_index < *index && *index <= c->early_index)
+    if (synced && c->strict_index < *index && *index <= c->early_index)
         r->lead->batch->needs_sync = true;
     return copies;
 }

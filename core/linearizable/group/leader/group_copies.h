@@ -34,6 +34,6 @@ static inline void group_copies_note_entry(struct group_copies *c, uint64_t inde
 }
 
 /* The callback `copies` of struct data_leader. It sets `needs_sync` in the open batch if the count cannot rise otherwise. */
-uint32_t group_copies_count(void *replica, uint64_t *index);
+uint32_t group_copies_count(void *replica, uint64_t *index, bool synced);
 
 #endif
