@@ -526,7 +526,7 @@ static void on_drain_look(void *arg)
     bool busy = coord_in_flight(w->coord) > 0 || !clients_drained(w->clients) ||
                 !link_set_flushed(w->links) || !group_host_drained(w);
 
-    if (patience && (wanted || busy)) {
+    if (patience && (wanted || busy || !group_set_finish(w->engine.group_set))) {
         loop_arm(w->loop, &w->drain_timer, now + DRAIN_LOOK_US, on_drain_look, w);
         return;
     }
