@@ -8,6 +8,7 @@
  *                                       reply its request's number and an item (group_msg.h)
  *   waiter   0x83 session(8) number(8)  see group_block.c
  *   piece    a waiter's key, piece(4)   a part of its large outcome
+ *   mark     0x84                       see group_emit.h
  *
  * A run holds the replies that one batch logs for a session. It is deleted once the forwarder has them.
  * A large reply is several items with the same number, each the last of its run.
