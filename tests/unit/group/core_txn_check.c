@@ -25,6 +25,11 @@ static struct {
     uint32_t txn_count, point_count, ticks;
 } h;
 
+bool model_names_deletions(void)
+{
+    return true;
+}
+
 static int begin(void **state)
 {
     (void)state;
