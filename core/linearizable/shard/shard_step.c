@@ -327,9 +327,10 @@ static bool on_grant(struct shard_txn *t, struct shard_participant *participant,
         (rest.len > 0 && !varint_take(&rest, &grant.expiring_hashes)) ||
         !data_row_unpack_config_tail(&rest, &grant.config))
         return false;
-    /* The counts are those of the moment at which the whole shard was locked. */
+    /* The counts are those of the moment at which the whole shard was locked. Only the lookup of an expired key removes one then. */
     if (!participant->has_all)
         participant->grant = grant;
+    participant->grant.keys = grant.keys;
     participant->grant.revision = grant.revision;
     participant->grant.untracked |= grant.untracked;
     participant->is_locked = true;
@@ -359,7 +360,7 @@ static bool on_names(struct shard_txn *t, struct shard_participant *participant,
     return rc != -ERR_FORMAT;
 }
 
-static bool on_page(struct shard_txn *t, struct slice rest)
+static bool on_page(struct shard_txn *t, struct shard_participant *participant, struct slice rest)
 {
     struct shard_page *page = &t->page;
     struct data_row_key key = page->from;
@@ -372,9 +373,12 @@ static bool on_page(struct shard_txn *t, struct slice rest)
         if (!varint_take_string(&rest, &suffix) || !varint_take_string(&rest, &value) ||
             suffix.len > DATA_ROW_KEY_MAX - page->prefix_len)
             return false;
+        bool has_expired = is_heads && value.len == 0;
+
         key.len = page->prefix_len;
+        participant->grant.keys -= has_expired && participant->grant.keys > 0;
         if (!shard_rows_learn(&t->rows, data_row_add_bytes(&key, suffix),
-                              is_heads && value.len == 0 ? NULL : &value))
+                              has_expired ? NULL : &value))
             fail(t, -ERR_NOMEM);
         if (key.bytes[0] == DATA_SPACE_SCRIPTS)
             remember_script(t, data_row_slice(&key), value);
@@ -402,7 +406,7 @@ static bool on_done(struct shard_txn *t, struct shard_participant *participant,
         return true;
     bool valid = participant->op == SHARD_LOCK ? on_grant(t, participant, payload)
                  : t->page.lists               ? on_names(t, participant, payload)
-                                               : on_page(t, payload);
+                                               : on_page(t, participant, payload);
 
     check_memory(t);
     return valid;
@@ -413,7 +417,7 @@ static void take_as_absent(struct shard_txn *t, struct shard_participant *partic
 {
     participant->listed.more = false;
     if (!t->page.lists)
-        on_page(t, slice_of("", 1));
+        on_page(t, participant, slice_of("", 1));
 }
 
 void shard_step_on_answer(struct shard_txn *t, struct shard_participant *participant, int status,

@@ -81,6 +81,7 @@ struct shard_participant {
     bool is_locked; /* it has a grant */
     bool has_all;
     struct shard_grant grant;
+    uint64_t counted_keys; /* with `counts_all`: the shard's part of the state's count */
     struct shard_key *first_wanted, *last_wanted; /* that are not locked yet */
     uint32_t requested_keys;
     bool requested_all;

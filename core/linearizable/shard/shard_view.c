@@ -421,6 +421,17 @@ static struct data_version version_of(struct data_txn *txn, struct slice name)
     return key != NULL ? key->version : (struct data_version){0};
 }
 
+/* A shard deletes the expired keys that the transaction reads, which may be after the transaction has counted them. */
+static void recount_keys(struct data_txn *txn)
+{
+    struct shard_txn *t = txn->keyspace->context;
+
+    SHARD_FOR_PARTICIPANTS (participant, t) {
+        txn->state.keys += participant->grant.keys - participant->counted_keys;
+        participant->counted_keys = participant->grant.keys;
+    }
+}
+
 static void open_all(struct data_txn *txn)
 {
     struct shard_txn *t = txn->keyspace->context;
@@ -432,6 +443,8 @@ static void open_all(struct data_txn *txn)
             shard_step_request(t, participant, SHARD_LOCK);
         await_locks(txn);
     }
+    if (t->counts_all && state->epoch == 0)
+        recount_keys(txn);
     if (t->counts_all || txn->error != 0)
         return;
     t->counts_all = true;
@@ -439,7 +452,8 @@ static void open_all(struct data_txn *txn)
     state->expiring -= SOME_EXPIRING;
     SHARD_FOR_PARTICIPANTS (participant, t) {
         ASSERT(participant->has_all);
-        state->keys += participant->grant.keys;
+        participant->counted_keys = participant->grant.keys;
+        state->keys += participant->counted_keys;
         state->expiring += participant->grant.expiring;
         state->expiring_hashes += participant->grant.expiring_hashes;
         state->bytes += participant->grant.bytes;

@@ -363,6 +363,17 @@ def commands_on_all_keys_cover_all_shards() -> None:
 
 
 @case
+def a_script_does_not_count_a_key_that_it_has_found_expired() -> None:
+    script = "redis.call('DBSIZE') return {redis.call('EXISTS', ARGV[1]), redis.call('DBSIZE')}"
+    with connect(cluster, 1) as r:
+        for name in keys("overdue") * 25:
+            r("SET", name, 1, "PX", 1)
+            exists, count = r("EVAL", script, 0, name)
+            equal(count, exists)
+            r("DEL", name)
+
+
+@case
 def keys_expire_and_notify_in_every_shard() -> None:
     attempts = itertools.count()
 
