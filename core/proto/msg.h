@@ -73,7 +73,8 @@ enum read_flags {
     READ_DIGEST = 1,  /* the digest alone */
     READ_DURABLE = 2, /* answered once what is told is on disk */
     READ_DELTA = 4,   /* protocol 9: the sender would accept a delta; it is ignored */
-    READ_SUMMARY = 8  /* with READ_DIGEST: the values need not be verified */
+    READ_SUMMARY = 8, /* with READ_DIGEST: the values need not be verified */
+    READ_WARNS = 16   /* a first update may follow (coord_order.h); protocol 10 ignores it */
 };
 
 #endif

@@ -260,7 +260,7 @@ static int ask(struct coord *c, struct request *r, const struct get_action *a)
     if (r->wants_summary && !a->full)
         m.u.READ.flags |= READ_SUMMARY;
     if (r->asker.warns)
-        m.u.READ.flags |= COORD_ORDER_READ_WARNS;
+        m.u.READ.flags |= READ_WARNS;
     m.u.READ.key = key_of(c, r);
     r->sent_us[a->target] = since < UINT32_MAX ? (uint32_t)since : UINT32_MAX;
     return c->host.send(c->host.arg, member, r->worker[a->target], &m);

@@ -36,10 +36,7 @@ uint64_t coord_order_backdate(const struct coord *c);
 /* Rule 2: the timestamp of a plain SET over c->mine. `now` is from the hybrid logical clock. */
 uint64_t coord_order_stamp_set(const struct coord *c, const struct place *place, uint64_t now);
 
-/* Rule 3: the flag of a READ that warns, beside those of enum read_flags. Nodes of 0.6.0 ignore it. */
-constexpr uint32_t COORD_ORDER_READ_WARNS = 128;
-
-/* Such a READ has arrived. */
+/* Rule 3: a READ with READ_WARNS has arrived. */
 void coord_order_warn(struct coord *c, const struct position *pos);
 
 /* A write here has turned a mergeable key into a plain one. That changes the number of reversions, which other keys share. */

@@ -453,7 +453,7 @@ void coord_serve_read(struct coord *c, const struct asker *asker, const struct m
     const struct position pos = position_of(m->key);
     int rc = coord_read_own(c, asker, &pos, m, &answer.u.READ_DONE);
 
-    if (m->flags & COORD_ORDER_READ_WARNS)
+    if (m->flags & READ_WARNS)
         coord_order_warn(c, &pos);
     if (rc == -ERR_COLD &&
         (rc = coord_cold_defer(c, rc, asker, &(struct cold){.kind = COLD_READ, .read = *m},
