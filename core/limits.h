@@ -155,7 +155,7 @@
 #define LIMIT_GROUP_REQUEST (16u << 20) /* bytes of a request in one message */
 #define LIMIT_GROUP_REPLY   (48u << 20) /* bytes of a reply in one message */
 #define LIMIT_GROUP_LOGGED                                                                         \
-    (LIMIT_VALUE + (1u << 20)) /* bytes of a reply that survives a failover */
+    (LIMIT_VALUE + (1u << 20)) /* bytes of a reply that a leader always logs */
 #define LIMIT_GROUP_MESSAGE   (LIMIT_GROUP_REPLY + (8u << 20))
 #define LIMIT_GROUP_PENDING   4096         /* unanswered requests of one worker for one database */
 #define LIMIT_GROUP_WINDOW    (4u << 20)   /* their bytes, and those of unacknowledged replies */
