@@ -580,7 +580,7 @@ static int execute(const struct data_keyspace *keyspace, struct buf *effects, st
         data_txn_fail(&txn, -ERR_FORMAT);
 
     if (resp_len(reply) > LIMIT_VALUE && may_write &&
-        (txn.alone || head.data[0] == DATA_REQUEST_EXEC))
+        (txn.alone || (valid && head.data[0] == DATA_REQUEST_EXEC)))
         check_reply_to_write(&txn, reply);
     if (txn.reports_lookups && txn.lookups.hits + txn.lookups.misses > 0)
         add_lookups(&txn, reply);
