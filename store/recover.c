@@ -338,7 +338,7 @@ static bool may_have_failed(const struct store *s, const char *dir, enum journal
 {
     return state == JOURNAL_GUARD_FAILED ||
            (state == JOURNAL_GUARD_UNKNOWN && boot_was_guarded(dir) &&
-            boot_is_same(dir, s->boot_id));
+            boot_is_same_kernel(dir, s->boot_id));
 }
 
 static const char *cut_reason(bool failed, bool same_boot)

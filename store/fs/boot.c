@@ -103,6 +103,19 @@ bool boot_is_same(const char *journal_dir, const char *boot_id)
     return id[0] != 0 && load(journal_dir, &noted) && strcmp(noted.id, id) == 0;
 }
 
+bool boot_is_same_kernel(const char *journal_dir, const char *boot_id)
+{
+    struct noted noted;
+
+    if (boot_id[0] == 0 || !load(journal_dir, &noted))
+        return false;
+    char *mount = strrchr(noted.id, '/');
+
+    if (mount != nullptr)
+        *mount = 0;
+    return strcmp(noted.id, boot_id) == 0;
+}
+
 bool boot_identities(const char *journal_dir, struct identity *recorded, struct identity *found)
 {
     struct noted noted;

@@ -28,6 +28,9 @@ void boot_add_mount(const char *dir, const char *id, char out[BOOT_ID]);
 /* Was the journal in this folder last opened under this very boot and mount? Blocks for a read. */
 bool boot_is_same(const char *journal_dir, const char *boot_id);
 
+/* Likewise under any mount. The page cache may then have survived, because a new bind mount can look like a new mount. */
+bool boot_is_same_kernel(const char *journal_dir, const char *boot_id);
+
 /* Is this folder another one than that in which boot_note() was last called, and so a copy? Blocks for a
  * read. */
 bool boot_is_copy(const char *data_dir, const char *journal_dir);

@@ -1,6 +1,8 @@
 /* A failed journal write or sync counts as a power cut: every vnode of the worker takes a new ID, once. */
 #include "tests/unit/kit/store_kit.h"
 
+#include "store/fs/state_file.h"
+
 #include <errno.h>
 #include <fcntl.h>
 #include <setjmp.h>
@@ -220,6 +222,38 @@ static void records_that_may_be_in_the_page_cache_only_are_written_again(void **
     store_close(s);
 }
 
+/* The journal was last opened under another mount of its file system, as before the restart of a container. */
+static void change_the_mount(void)
+{
+    char path[FILE_PATH], text[STATE_FILE_TEXT];
+
+    file_path(path, "%s/journal/0/boot", dir);
+    assert_int_equal(state_file_load_text(path, text), 0);
+    char *slash = strchr(text, '/');
+
+    assert_non_null(slash);
+    slash[1] = slash[1] == '0' ? '1' : '0';
+    file_path(path, "%s/journal/0", dir);
+    assert_int_equal(file_replace(path, "boot", state_file_seal_text(text)), 0);
+}
+
+static void they_are_also_written_again_under_a_new_mount(void **)
+{
+    struct store_conf conf = guarded_conf();
+
+    fail_in_child(SYNC, EXITS);
+    remove_marker();
+    clear_runtime_dir();
+    change_the_mount();
+    journal_bytes_written = 0;
+    struct store *s = kit_open_conf(&conf);
+
+    for (unsigned n = 0; n < KEYS; n++)
+        assert_int_equal(kit_get(s, n), n + 1000);
+    assert_true(journal_bytes_written > 50000);
+    store_close(s);
+}
+
 static void a_change_of_the_worker_count_does_not_hide_the_failure(void **state)
 {
     struct store_conf conf = guarded_conf();
@@ -258,6 +292,7 @@ int main(void)
         TEST(the_failure_is_remembered_without_the_marker_or_the_token),
         TEST(a_sync_that_fails_during_recovery_counts),
         TEST(records_that_may_be_in_the_page_cache_only_are_written_again),
+        TEST(they_are_also_written_again_under_a_new_mount),
         TEST(a_change_of_the_worker_count_does_not_hide_the_failure),
         TEST(a_kill_or_a_clean_shutdown_keeps_the_ids),
     };
