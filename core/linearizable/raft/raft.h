@@ -208,6 +208,11 @@ void raft_set_degraded(struct raft *r, enum degraded_cause cause);
  * -ERR_NOTFOUND: the node has no other voter. -ERR_BUSY: a transfer is in progress. */
 int raft_transfer(struct raft *r, const struct node_id *to);
 
+/* Does the replica lead, and would the next raft_flush() begin a transfer? A leader proposes nothing during a transfer, so its host
+ * may postpone that one to log a last entry. A later call replaces the time. */
+bool raft_transfer_is_due(const struct raft *r);
+void raft_transfer_postpone(struct raft *r, uint64_t until_ms);
+
 /* Start a new era with this replica as the only member and its whole log as the history. This can
  * LOSE ACKNOWLEDGED WRITES. The administrator vouches that the missing members are stopped. Choose the
  * survivor with the greatest (era, last_term, last_index) among those that are `recoverable`, and a

@@ -9,8 +9,6 @@
  *
  * A degraded leader hands over like an unfit one, but only to a voter that is better off. Each member reports its own
  * condition, so nodes with different views cannot pass leadership back and forth. */
-#include "core/linearizable/raft/raft_transfer.h"
-
 #include "core/linearizable/raft/raft_impl.h"
 
 /* The pauses between attempts, in multiples of election_ms. */

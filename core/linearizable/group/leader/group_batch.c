@@ -3,7 +3,6 @@
 #include "core/linearizable/group/leader/group_batch.h"
 
 #include "core/linearizable/group/leader/group_emit.h"
-#include "core/linearizable/raft/raft_transfer.h"
 
 #include <stdlib.h>
 
@@ -17,9 +16,6 @@
 #define PAUSE_WORK (8u << 10)
 /* Only one request of a worker at a time takes more than this share of request_memory. */
 #define GROWTH_SHARE 16
-/* No batch starts while the held outcomes of waiters take this much memory. Those of watchers are not logged, so Raft
- * does not limit them. */
-#define HELD_OUTCOME_BYTES ((size_t)2 << 20)
 /* A transfer waits so many election timeouts for the deletion of the mark. */
 #define UNMARK_ELECTIONS 4
 
@@ -351,30 +347,13 @@ static void end_session(struct group_batch *b)
         group_note_error(b, group_execute_end_run(b));
 }
 
-/* Must the first of a session's requests wait for a backup or a split? Only writes do, because the copy's pages are
- * requests too. */
-static bool is_throttled(const struct group_replica *r, struct slice items)
-{
-    return items.len > 0 && items.data[0] & GROUP_WRITE &&
-           r->set->now_ms < raft_copy_reader_due_ms(r->raft);
-}
-
-/* When one of the waiting sessions may run. */
-static uint64_t sessions_due_ms(const struct group_replica *r)
-{
-    for (const struct group_session *s = r->lead->first_waiting; s != NULL; s = s->next_waiting)
-        if (!is_throttled(r, group_bytes(&s->items)))
-            return 0;
-    return r->lead->first_waiting != NULL ? raft_copy_reader_due_ms(r->raft) : GROUP_NEVER;
-}
-
 /* Take the first session that may run out of the queue, or return NULL. The others keep their places. */
 static struct group_session *next_session(const struct group_replica *r)
 {
     struct group_lead *l = r->lead;
     struct group_session *session = l->first_waiting, *previous = NULL;
 
-    while (session != NULL && is_throttled(r, group_bytes(&session->items))) {
+    while (session != NULL && group_schedule_is_throttled(r, group_bytes(&session->items))) {
         previous = session;
         session = session->next_waiting;
     }
@@ -401,7 +380,7 @@ static void execute_session(struct machine *m, struct group_session *session)
     if ((b->answers = group_batch_hold(b, session)) == NULL)
         return;
     while (items.len > 0 && group_batch_has_room(b) && !session->halted &&
-           !is_throttled(b->replica, items) &&
+           !group_schedule_is_throttled(b->replica, items) &&
            buf_len(&b->answers->replies) < b->set->options.batch_bytes) {
         if (items.len <= unforeseen)
             unforeseen = items.len - group_prefetch(b, items);
@@ -418,11 +397,6 @@ static void execute_session(struct machine *m, struct group_session *session)
     if (!session->halted)
         group_cold_speculate(b, session);
     end_session(b);
-}
-
-static bool sweep_ready(const struct group_replica *r)
-{
-    return r->applied >= r->lead->sweep_index;
 }
 
 /* The set's time was read before this turn's requests, so a lease that counted from it could end early. */
@@ -468,7 +442,8 @@ static bool run_background_steps(struct group_batch *b)
         group_sweep_era(b);
     if (b->error == 0 && !group_sweep_rewind(b))
         return false;
-    if (b->error == 0 && b->set->now_ms >= l->sweep_due_ms && sweep_ready(b->replica)) {
+    if (b->error == 0 && b->set->now_ms >= l->sweep_due_ms &&
+        group_schedule_may_sweep(b->replica)) {
         uint64_t delay_ms = group_sweep(b);
 
         l->sweep_due_ms = delay_ms == GROUP_NEVER ? GROUP_NEVER : b->set->now_ms + delay_ms;
@@ -541,13 +516,6 @@ static void start_reads(struct machine *m, struct group_replica *r)
     ASSERT(group_rows_savepoint(b->rows) == b->start);
 }
 
-/* Writes wait for disk space, for a member that must catch up, and for the throttle of a copy that fills this shard. */
-static uint64_t writes_due_ms(const struct group_replica *r)
-{
-    return group_max(group_max(r->lead->throttled_until_ms, r->lead->copy_due_ms),
-                     raft_copy_writes_due_ms(r->raft));
-}
-
 static void start(struct machine *m, struct group_replica *r)
 {
     struct group_batch *b = &m->batch;
@@ -557,7 +525,7 @@ static void start(struct machine *m, struct group_replica *r)
 
     group_note_error(b, data_store_shared_state(&b->keyspace));
     m->after_sweep = group_rows_savepoint(b->rows);
-    if (serves && r->set->now_ms >= writes_due_ms(r))
+    if (serves && r->set->now_ms >= group_schedule_writes_ms(r))
         execute_sessions(m);
 }
 
@@ -781,48 +749,6 @@ static void resume(struct machine *m, struct group_replica *r, bool reads_only)
         finish(m);
 }
 
-static uint64_t start_due_ms(const struct group_replica *r)
-{
-    const struct group_lead *l = r->lead;
-
-    ASSERT(r->time_agreed || (!l->era_checked && l->first_waiting == NULL));
-    if (!r->time_agreed || raft_ready(r->raft) != 0 || group_budget_exceeded(r) ||
-        l->held_outcome_bytes >= HELD_OUTCOME_BYTES || group_rows_busy(&r->rows))
-        return GROUP_NEVER;
-    bool serves = !group_sweep_is_behind(r);
-    uint64_t earliest_ms = group_max(l->retry_ms, l->await.until_ms);
-
-    if (!l->started)
-        return earliest_ms;
-    uint64_t wake_ms = serves && l->waiters.first_ready != NULL ? l->wake_ms : GROUP_NEVER;
-
-    /* Background steps are not throttled, because they free space. */
-    wake_ms =
-        group_max(serves ? group_min(sessions_due_ms(r), wake_ms) : wake_ms, writes_due_ms(r));
-    if (l->data.evictor != NULL)
-        wake_ms = group_min(wake_ms, group_sweep_read_ahead_due_ms(l));
-    return group_max(earliest_ms,
-                     group_min(wake_ms, sweep_ready(r) ? l->sweep_due_ms : GROUP_NEVER));
-}
-
-/* The limits on the log, the memory, the garbage and the disk space concern only writes. But a read must not pass the first batch of a
- * term, a step back of the time, or a waiter that is about to take an element. */
-static uint64_t reads_due_ms(const struct group_replica *r)
-{
-    const struct group_lead *l = r->lead;
-    int rc = raft_ready(r->raft);
-
-    if ((rc != 0 && rc != -ERR_BUSY) || !l->started || l->open_fragments ||
-        l->waiters.first_ready != NULL ||
-        l->latest_time_ms > group_time_ms(r) + GROUP_TIME_SLACK_MS || group_rows_busy(&r->rows) ||
-        !group_budget_admits_reads(r))
-        return GROUP_NEVER;
-    for (struct group_session *s = l->first_waiting; s != NULL; s = s->next_waiting)
-        if (group_cold_may_have_reads(s))
-            return group_max(l->retry_ms, l->await.until_ms);
-    return GROUP_NEVER;
-}
-
 /* While a transfer waits, the only batch that starts is the one that deletes the mark. */
 static bool may_unmark(const struct group_replica *r)
 {
@@ -840,8 +766,8 @@ uint64_t group_batch_due_ms(const struct group_replica *r)
     case BATCH_IDLE:
         if (m->emit.unmark_until_ms != 0)
             return may_unmark(r) ? 0 : m->emit.unmark_until_ms;
-        return group_min(group_budget_waits(r) ? GROUP_NEVER : start_due_ms(r),
-                         r->lead->first_waiting != NULL ? reads_due_ms(r) : GROUP_NEVER);
+        return group_min(group_budget_waits(r) ? GROUP_NEVER : group_schedule_start_ms(r),
+                         r->lead->first_waiting != NULL ? group_schedule_reads_ms(r) : GROUP_NEVER);
     case BATCH_IN_HOST:
         if ((r->lead->wants_to_grow && r->set->grower != NULL) || group_budget_waits(r))
             return GROUP_NEVER;
@@ -860,7 +786,7 @@ uint64_t group_batch_due_ms(const struct group_replica *r)
 
 static bool may_start(struct group_replica *r)
 {
-    if (start_due_ms(r) <= r->set->now_ms)
+    if (group_schedule_start_ms(r) <= r->set->now_ms)
         return group_budget_take(r);
     group_budget_leave(r);
     return false;
@@ -875,7 +801,7 @@ static void start_or_resume(struct group_replica *r)
     bool waits = group_batch_is_open(r) ? group_batch_due_ms(r) > r->set->now_ms : !may_start(r);
 
     if (waits && (r->lead->first_waiting == NULL || group_batch_is_open(r) ||
-                  reads_due_ms(r) > r->set->now_ms))
+                  group_schedule_reads_ms(r) > r->set->now_ms))
         return;
     /* While earlier replies wait for a commit, only that commit is progress. */
     if (group_batch_is_open(r) && r->lead->first_held == NULL)

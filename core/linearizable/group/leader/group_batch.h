@@ -113,6 +113,13 @@ struct group_held *group_batch_hold(struct group_batch *b, struct group_session 
 /* The same, but before all that the batch holds after `last_early`. */
 struct group_held *group_batch_hold_first(struct group_batch *b, struct group_session *session);
 
+/* group_schedule.c: the times from which a batch may start, may run writes, and may start for reads alone; or GROUP_NEVER. */
+uint64_t group_schedule_start_ms(const struct group_replica *r);
+uint64_t group_schedule_writes_ms(const struct group_replica *r);
+uint64_t group_schedule_reads_ms(const struct group_replica *r);
+bool group_schedule_is_throttled(const struct group_replica *r, struct slice items);
+bool group_schedule_may_sweep(const struct group_replica *r);
+
 /* group_txn.c: a transaction within a batch. It is a request, a waiter's retry or a background step. */
 /* It lacks `pause`. */
 struct data_keyspace group_txn_keyspace(struct group_batch *b);
