@@ -7,8 +7,8 @@ import struct
 import subprocess
 from pathlib import Path
 
-from lib import BUILD, Cluster, Error, case, despite_deletions, equal, eventually, finish
-from lib_backup import path, run, tool, write
+from lib import BUILD, Cluster, Error, case, despite_deletions, equal, eventually, finish, kill_together
+from lib_backup import connect, path, run, tool, write
 
 OPTIONS = ["partitions=8", "databases=2", "request_timeout=60s", "flush_age=1s"]
 SECRET = b"tok_9f3Kq7ZxW1pLm84RtYb2Nc6V"
@@ -144,6 +144,23 @@ def each_node_of_a_cluster_erases_values_of_all_types_and_logged_replies() -> No
         equal(run(port, db, [("GET", "replaced"), ("HGETALL", "small"), ("HGETALL", "hash"), ("GET", "popped")]),
               [b"new", [b"kept", b"1"], [b"0", b"new"], None])
     cluster.destroy()
+
+
+@case
+def a_compaction_erases_the_reply_to_a_waiter_whose_worker_has_crashed() -> None:
+    node = Cluster(nodes=1, workers=1, options=OPTIONS)
+    write(node.port(1), 1, [("SET", "written", 1)])
+    pids = [*node.children(1).values(), node.supervisor(1)]
+    with connect(node.port(1), 1) as waiter, connect(node.port(1), 1) as writer:
+        waiter.send("BLPOP", "queue", 0)
+        eventually("it blocks", lambda: writer.info("clients")["blocked_clients"] == "1")
+        writer.send("RPUSH", "queue", SECRET)
+        equal(waiter.read(), [b"queue", SECRET])
+        kill_together(pids)
+    node.run("start", 1)
+    equal(run(node.port(1), 1, [("LLEN", "queue")]), [0])
+    erase_and_check(node, 1)
+    node.destroy()
 
 
 @case

@@ -220,6 +220,10 @@ void group_block_wake_parked(struct group_replica *r);
 void group_block_forget_parked(struct group_lead *l);
 void group_block_drop(struct group_lead *l, struct group_session *session);
 
+/* A background step, like data_reclaim_step(): delete the outcomes of the served waiters whose session has left this leader. A worker
+ * that has crashed never releases them. */
+bool group_block_drop_outcomes(const struct group_lead *l, struct data_txn *txn, uint32_t most);
+
 /* group_watch.c: a leader's watchers. The first is like group_block_execute(). */
 int group_watch_execute(struct group_batch *b, struct group_session *session, struct slice request);
 /* Execute a watcher's read again. */

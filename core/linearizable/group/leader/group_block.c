@@ -262,6 +262,27 @@ static int delete_rows(struct group_batch *b, const struct group_session *sessio
     return rc;
 }
 
+bool group_block_drop_outcomes(const struct group_lead *l, struct data_txn *txn, uint32_t most)
+{
+    struct data_row_key first, key;
+    const struct slice head = group_dedup_waiter_key(&first, 0, 0), prefix = slice_of(head.data, 1);
+    struct data_row row;
+
+    for (bool more = data_txn_seek(txn, prefix, prefix, &row); more;) {
+        if (row.key.len < head.len || group_lead_has_session(l, load_be64(row.key.data + 1)) ||
+            (row.key.len == head.len && row.value.len > 0 && row.value.data[0] == ROW_WAITING)) {
+            more = data_txn_next(txn, prefix, &row);
+            continue;
+        }
+        if (most-- == 0)
+            return true;
+        key.len = 0;
+        data_txn_delete(txn, data_row_add_bytes(&key, row.key));
+        more = data_txn_seek(txn, prefix, data_row_slice(&key), &row);
+    }
+    return false;
+}
+
 /* The requests of a session. Each writes lead->reply, and returns an error only if the batch must end. */
 
 static void reply_with(struct group_batch *b, uint8_t outcome)

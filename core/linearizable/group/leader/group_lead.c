@@ -299,6 +299,11 @@ static struct group_session *find_session(const struct group_lead *l, uint64_t s
     return session;
 }
 
+bool group_lead_has_session(const struct group_lead *l, uint64_t session_id)
+{
+    return find_session(l, session_id) != nullptr;
+}
+
 struct group_session *group_lead_find_session(struct group_replica *r, uint64_t session_id,
                                               uint64_t attempt)
 {

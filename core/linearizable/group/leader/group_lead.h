@@ -241,6 +241,8 @@ void group_lead_refuse_silent(struct group_replica *r);
 /* Let another leader of the worker grow its request, if this one has given its memory back. */
 void group_lead_end_growth(struct group_replica *r);
 
+bool group_lead_has_session(const struct group_lead *l, uint64_t session_id);
+
 /* group_track_lead.c. Report the key's next change to a forwarder. False if that does not track. */
 bool group_track_add_key(struct group_lead *l, uint64_t session_id, struct slice key);
 /* The session may not be tracking. */

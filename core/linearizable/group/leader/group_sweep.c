@@ -272,7 +272,8 @@ static uint64_t trim_changes(struct round *round, struct data_txn *txn, uint32_t
     if (keeps_garbage(txn))
         return GROUP_NEVER;
     if (!data_change_trim_through(txn, most, erases ? e->revision : 0) &&
-        !(erases && group_dedup_drop_idle(txn, b->time_ms - GROUP_ERASURE_GRACE_MS, most))) {
+        !(erases && (group_dedup_drop_idle(txn, b->time_ms - GROUP_ERASURE_GRACE_MS, most) ||
+                     group_block_drop_outcomes(b->lead, txn, most)))) {
         round->has_erased = erases;
         return GROUP_NEVER;
     }
