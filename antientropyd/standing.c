@@ -191,8 +191,8 @@ uint64_t standing_needs_ms(const struct antientropyd *a, uint32_t partition)
 static void end_rebuild(struct antientropyd *a, uint32_t p, const struct repair_STATE_DONE *vnode)
 {
     const struct vnode_info *v = &a->vnodes.info[p];
-    enum standing next =
-        remote_judge_rebuilt(&a->remote, p, vnode->horizon != 0, datacenters_now());
+    enum standing next = remote_judge_rebuilt(
+        &a->remote, p, vnode->horizon != 0 || vnode->was_in_sync, datacenters_now());
 
     if (next == STANDING_MISSING && vnode->standing == STANDING_AWAY)
         ask_not_stale(a, p, vnode->vnode);

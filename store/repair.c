@@ -25,6 +25,7 @@ int store_vnode_state(const struct store *s, uint32_t partition, struct store_vn
 
     *out = (struct store_vnode_state){
         .id = v->id,
+        .was_in_sync = v->was_in_sync,
         .generation = s->first_generation + v->writes,
         .flushing = v->asked || s->asked.has[partition] || append_is_pending(s, partition),
         .last_write_ms = v->last_write_ms,

@@ -251,7 +251,8 @@ struct store_vnode_state {
     uint64_t saved_bytes;      /* by which compression has reduced that */
     uint64_t buffered_keys, buffered_bytes; /* and what is not in it yet, hints included */
     uint8_t standing;                       /* enum standing */
-    bool flushing; /* what was buffered when store_flush() was called is not all in the tree */
+    bool was_in_sync; /* in this run, so it can have forgotten only its newest or damaged records */
+    bool flushing;    /* what was buffered when store_flush() was called is not all in the tree */
 };
 /* -ERR_NOTFOUND if the vnode is not open. */
 int store_vnode_state(const struct store *s, uint32_t partition, struct store_vnode_state *out);

@@ -270,6 +270,8 @@ void engine_collect(struct store *s, struct vnode *v)
     v->reserved = w->meta.reserved;
     vnode_publish_numbers(v);
     v->standing = w->meta.standing;
+    v->was_in_sync = v->standing == STANDING_WHOLE ||
+                     (v->was_in_sync && !(w->todo & (VNODE_WIPE | VNODE_REPLACE)));
     v->horizon_ms = w->meta.horizon_ms;
     s->stats.tombstones_purged += w->purged;
     if (w->todo & (VNODE_FLUSH | VNODE_RENEW | VNODE_REPLACE | VNODE_EXPIRE | VNODE_PURGE |

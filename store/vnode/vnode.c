@@ -460,6 +460,7 @@ int vnode_open(struct vnode **out, const struct vnode_conf *conf, uint32_t parti
     v->id = v->work.meta.id;
     v->reserved = v->work.meta.reserved;
     v->standing = v->work.meta.standing;
+    v->was_in_sync = v->standing == STANDING_WHOLE;
     v->horizon_ms = v->work.meta.horizon_ms;
     load_numbers(v);
     v->work.ruin = conf->ruins[partition];

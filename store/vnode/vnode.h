@@ -165,6 +165,7 @@ struct vnode {
     uint8_t q_bits;
     bool ruined;       /* its file is damaged and must not be read until it is replaced */
     bool renewing;     /* asked for a new id that is not there yet */
+    bool was_in_sync;  /* at some time since it was opened, and with its present file */
     bool reading;      /* a snapshot is held; while busy, it is in the store's list of readers */
     uint32_t standing; /* enum standing */
     uint64_t horizon_ms;

@@ -456,7 +456,7 @@ static bool is_refilled(const struct remote *r, uint32_t partition)
     return has_all;
 }
 
-enum standing remote_judge_rebuilt(struct remote *r, uint32_t partition, bool has_watermark,
+enum standing remote_judge_rebuilt(struct remote *r, uint32_t partition, bool has_kept_data,
                                    struct remote_time now)
 {
     ASSERT(partition < r->partitions);
@@ -468,7 +468,7 @@ enum standing remote_judge_rebuilt(struct remote *r, uint32_t partition, bool ha
         return (enum standing)v->standing;
     if (!datacenter_serves(&r->view->datacenters[0]) || COORD_BUG(REBUILT_FROM_NOTHING))
         return STANDING_WHOLE;
-    if (v->lost_ms == 0 && !has_watermark && !v->has_intact_source)
+    if (v->lost_ms == 0 && !has_kept_data && !v->has_intact_source)
         v->lost_ms = remote_note_time(r, now.wall_ms);
     return v->lost_ms == 0 || is_refilled(r, partition) ? STANDING_WHOLE : STANDING_MISSING;
 }

@@ -183,8 +183,9 @@ static inline bool remote_bootstraps_in_sync(const struct ring_view *view)
            view->datacenters[0].state != DATACENTER_JOINING;
 }
 
-/* The local rules would bring the replica in sync. Returns the standing that it is to take instead of its present one. */
-enum standing remote_judge_rebuilt(struct remote *r, uint32_t partition, bool has_watermark,
+/* The local rules would bring the replica in sync. Returns the standing that it is to take instead of its present one.
+ * A replica has kept its data if it has a watermark, or was in sync until a power cut or a long absence. */
+enum standing remote_judge_rebuilt(struct remote *r, uint32_t partition, bool has_kept_data,
                                    struct remote_time now);
 
 /* Has that found the replica lost, and is it still out of sync? */

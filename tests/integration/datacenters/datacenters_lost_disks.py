@@ -1,11 +1,14 @@
 #!/usr/bin/env python3
 """A partition that has lost all its replicas in one data centre never reads as empty there."""
-from lib import Cluster, Error, case, equal, eventually, finish
+import os
+
+from lib import Cluster, Error, case, equal, eventually, finish, kill_together
 from lib_repair import Model, counter, repair
 
 WEST, PARTITIONS = [5, 6, 7, 8], 8
 cluster = Cluster(nodes=8, workers=1, datacenters=2, options=(
-    f"partitions={PARTITIONS}", "databases=1", "repair_interval=1s", "flush_age=200ms", "request_timeout=1s"))
+    f"partitions={PARTITIONS}", "databases=1", "repair_interval=1s", "flush_age=200ms", "request_timeout=1s",
+    "durability=everysec"))
 model = Model(cluster)
 WIPED, SURVIVOR = WEST[:3], WEST[3]
 
@@ -37,6 +40,19 @@ def it_is_refilled_from_there():
     eventually("all reads succeed", lambda: failed_reads(WIPED[0]) == 0)
     eventually("all replicas are in sync", lambda: not any(counter(cluster, k, "store_not_whole") for k in WEST))
     model.await_stored(WEST, 3)
+    with cluster.redis(SURVIVOR) as r:
+        eventually("absent keys read as absent", lambda: set(r.pipeline([("GET", i) for i in range(100)])) == {None})
+
+
+@case
+def a_data_centre_that_has_only_lost_power_serves_throughout_a_cut():
+    cluster.cut()
+    kill_together([pid for k in WEST for pid in (cluster.supervisor(k), *cluster.children(k).values())])
+    for k in WEST:
+        os.unlink(f"{cluster.data_dir(k)}/journal/0/boot")
+        cluster.run("start", k, "--no-wait")
+    eventually("the vnodes have taken new IDs", lambda: all("the power was cut" in cluster.log(k) for k in WEST))
+    eventually("all reads succeed", lambda: failed_reads(SURVIVOR) == 0)
     with cluster.redis(SURVIVOR) as r:
         eventually("absent keys read as absent", lambda: set(r.pipeline([("GET", i) for i in range(100)])) == {None})
 

@@ -159,6 +159,7 @@ static void tell_state(struct worker *w, const struct repair_STATE *m, struct re
                                                .flushing = s.flushing,
                                                .last_write = s.last_write_ms,
                                                .standing = s.standing,
+                                               .was_in_sync = s.was_in_sync,
                                                .late = s.late_ms,
                                                .root = s.root,
                                                .keys = s.keys,
