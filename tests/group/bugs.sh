@@ -57,7 +57,8 @@ done <"$list"
 
 for bug in $("$build/sim" --list-bugs | grep -o '^GROUP_[A-Z_]*' | sed 's/^/sim./') \
     $("$build/raft-sim" --list-bugs | sed 's/ .*//; s/^/raft-sim./'); do
-    grep -q "^$bug " "$list" || note 1 "$list lacks ${bug#*.}"
+    # A scene of the groups may find a bug of Raft.
+    grep -q -e "^$bug " -e "^sim RAFT_${bug#raft-sim.} " "$list" || note 1 "$list lacks ${bug#*.}"
 done
 
 [ "${2:-}" != pin ] || printf %s "$pinned" >"$list"
