@@ -22,6 +22,7 @@ CHOSEN_RELEASES  = $(foreach n,$(or $(UPGRADE_FROM),all),$(or $(RELEASES_$(n)),$
 RELEASE_PROGRAMS := clockwised clockwise-worker clockwise-gossipd clockwise-antientropyd clockwise-shmdump
 # The releases whose backups are tested.
 $(foreach n,$(filter-out 2,$(RELEASES)),build/release-$(RELEASE_$(n))/built): RELEASE_PROGRAMS += clockwise
+build/release-$(RELEASE_10)/built: RELEASE_PROGRAMS += clockwise-committer
 
 # Unpack the commit that is the rule's stem into the target's folder.
 define unpack_release

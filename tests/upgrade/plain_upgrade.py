@@ -1,5 +1,5 @@
-"""An upgrade from the last release under load, without a hold. The cluster runs on loopback with a password, and has
-neither a secret nor TLS.
+"""An upgrade from the last release under load, without a hold. The cluster runs on loopback with a password, and
+without TLS. It has a secret only if its release needs one to admit the nodes.
 
 Usage: plain_upgrade.py PROTOCOL. CLOCKWISE_RELEASE_<PROTOCOL> names the release's sources, with its programs in build/.
 """
@@ -33,7 +33,7 @@ def the_protocol_stays_while_one_node_runs_the_release():
     with cluster.redis(1) as client:
         equal(client("CONFIG", "GET", "tls_cluster")[1], b"no")
     with open(os.path.join(cluster.run_dir(1), "effective.conf")) as f:
-        assert "\nsecret =\n" in f.read()
+        equal("\nsecret =\n" in f.read(), released < 10, "the node has no secret:")
 
 
 @case
