@@ -34,7 +34,8 @@ void command_send(struct sim *s, struct command *c, unsigned key, unsigned node)
                               .expiry = c->to.expiry_ms,
                               .op = kinds[c->kind].op,
                               .flags = kinds[c->kind].flags,
-                              .w = c->replicas};
+                              .w = c->replicas,
+                              .timeout_ms = s->conf.timeout_ms};
     if (c->put.op == PUT_SET)
         c->put.value = slice_of(&c->to.value, sizeof c->to.value);
     c->request = client_check_command(s, key, node, c->kind == COMMAND_GET ? NULL : &c->put);
