@@ -9,12 +9,14 @@
 #include "store/commit/commit_file.h"
 #include "store/fs/file.h"
 #include "store/group/group_store.h"
+#include "workers/catalog/catalog_host.h"
 #include "workers/linearizable/group/group_host.h"
 #include "workers/worker.h"
 
 #include <stdlib.h>
 
-constexpr uint64_t COMMIT_LOG_US = 120'000'000; /* until a sealed commit log must be gone */
+/* Until a sealed commit log must be gone, and the catalog's file must be replaced. */
+constexpr uint64_t NODE_FILES_US = 120'000'000;
 
 /* The parts of an erasure that neither store does. */
 static struct {
@@ -64,15 +66,20 @@ static int look_at_files(void *arg)
 static void end_look(void *arg, int rc)
 {
     const struct worker *w = arg;
+    bool has_old_catalog = catalog_host_is_erasing(w);
 
     if (erasure.looked_us < erasure.started_us ||
-        (rc != 0 && erasure.looked_us < erasure.started_us + COMMIT_LOG_US))
+        ((rc != 0 || has_old_catalog) && erasure.looked_us < erasure.started_us + NODE_FILES_US))
         return;
+    if (has_old_catalog)
+        log_warn("cannot erase the deleted scripts and users in %s/catalog, because the node "
+                 "cannot write that file",
+                 w->conf.node.data_dir);
     if (rc != 0)
         log_warn("cannot erase the deleted values in the commit log in %s/groups: %s",
                  w->conf.node.data_dir,
                  rc == -ERR_AGAIN ? "a worker or a log still needs it" : err_text(rc));
-    erasure.failed += rc != 0;
+    erasure.failed += rc != 0 || has_old_catalog;
     erasure.set_aside = erasure.found_aside;
     erasure.is_running = false;
 }
@@ -103,9 +110,10 @@ static void start_erasure(struct worker *w, struct slice indexes)
     while (w->groups != NULL && varint_take(&indexes, &group) && varint_take(&indexes, &index))
         if (group < GROUP_NUMBERS)
             group_store_erase(group_host_store(w), group_id((uint32_t)group), index);
-    /* One worker is enough, because the commit log belongs to the node. */
+    /* One worker is enough, because the catalog's file and the commit log belong to the node. */
     if (w->engine.worker != 0)
         return;
+    catalog_host_erase(w);
     if (area != NULL && commit_area_seal(area, area->open_file))
         commit_area_ring(area);
     erasure.is_running = true;

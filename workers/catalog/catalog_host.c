@@ -355,6 +355,23 @@ int catalog_host_open(struct worker *w)
     return rc == -ERR_VERSION || (err_is_shortage(rc) && rc != -ERR_DISKFULL) ? rc : 0;
 }
 
+void catalog_host_erase(struct worker *w)
+{
+    struct catalog_host *h = w->catalog;
+
+    if (!h->hub->saver.has_file || catalog_head(h->catalog) == 0)
+        return;
+    catalog_saver_rewrite(&h->hub->saver);
+    schedule_turn(h);
+}
+
+bool catalog_host_is_erasing(const struct worker *w)
+{
+    const struct catalog_host *h = w->catalog;
+
+    return catalog_head(h->catalog) > 0 && catalog_saver_is_rewriting(&h->hub->saver);
+}
+
 void catalog_host_close(struct worker *w)
 {
     struct catalog_host *h = w->catalog;

@@ -29,4 +29,8 @@ int catalog_host_read_files(struct worker *w, struct slice requirepass, const st
  * False if the files were edited, but this node takes part in no order of changes yet. */
 bool catalog_host_defer_reload(struct worker *w);
 
+/* Replace the catalog's file, which keeps the text of deleted scripts, functions and users until then. */
+void catalog_host_erase(struct worker *w);
+bool catalog_host_is_erasing(const struct worker *w);
+
 #endif

@@ -36,6 +36,12 @@ void catalog_saver_close(struct catalog_saver *s);
 /* The catalog has dropped what no later record would drop. */
 void catalog_saver_rewrite(struct catalog_saver *s);
 
+/* Has the file yet to be replaced? */
+static inline bool catalog_saver_is_rewriting(const struct catalog_saver *s)
+{
+    return s->has_file && (s->must_rewrite || s->step != CATALOG_FILE_APPEND);
+}
+
 /* Start a write if the file lacks a change or the vote. */
 void catalog_saver_turn(struct catalog_saver *s);
 

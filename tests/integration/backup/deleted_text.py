@@ -147,6 +147,19 @@ def each_node_of_a_cluster_erases_values_of_all_types_and_logged_replies() -> No
 
 
 @case
+def a_compaction_erases_deleted_scripts_functions_and_users() -> None:
+    body = b"return '%s'" % SECRET
+    write(FROM, 0, [("SCRIPT", "LOAD", body), ("SCRIPT", "FLUSH"),
+                    ("FUNCTION", "LOAD", b"#!lua name=gone\nredis.register_function('f', function() %s end)" % body),
+                    ("FUNCTION", "DELETE", "gone"), ("ACL", "SETUSER", "gone", b"~" + SECRET),
+                    ("ACL", "DELUSER", "gone"), ("ACL", "SETUSER", "kept", "~kept:*")])
+    erase_and_check(source, 1)
+    source.run("kill", 1)
+    source.run("start", 1)
+    equal(sorted(run(FROM, 0, [("ACL", "USERS")])[0]), [b"default", b"kept"])
+
+
+@case
 def a_compaction_erases_the_reply_to_a_waiter_whose_worker_has_crashed() -> None:
     node = Cluster(nodes=1, workers=1, options=OPTIONS)
     write(node.port(1), 1, [("SET", "written", 1)])
