@@ -70,6 +70,7 @@ def restore_and_check(name: str) -> None:
 def the_dictionaries_of_a_node_hold_text_that_many_values_share() -> None:
     for db in DATABASES:
         write(FROM, db, [("SET", *pair) for pair in ORDERS.items()])
+    admin(FROM, "compact", "--space-only")  # it flushes; a backup does not compress buffered values
     eventually("both engines have a dictionary", lambda: len(files_with(MAGIC, source.data_dir(1), "data.mdb")) == 2)
     for db in DATABASES:
         write(FROM, db, [("DEL", key) for key in ORDERS if key not in LIVE])
