@@ -348,7 +348,7 @@ static void end_upkeep(struct disk_job *job)
         return;
     }
     l->upkeep_us = 0;
-    if (l->upkeep.segment == 0 && l->upkeep.bytes == 0)
+    if (l->upkeep.segment == 0 && l->upkeep.bytes == 0 && l->upkeep.slot != DISK_NO_SLOT)
         l->erasure.old_spares &= (uint8_t) ~(1u << l->upkeep.slot);
     if (l->upkeep.segment != 0)
         buf_consume(&l->segments, sizeof(struct disk_segment));

@@ -461,7 +461,7 @@ enum standing remote_judge_rebuilt(struct remote *r, uint32_t partition, bool ha
 {
     ASSERT(partition < r->partitions);
     if (r->vnodes == NULL)
-        return remote_allows_in_sync(r, partition) ? STANDING_WHOLE : STANDING_MISSING;
+        return remote_bootstraps_in_sync(r->view) ? STANDING_WHOLE : STANDING_MISSING;
     struct remote_vnode *v = &r->vnodes[partition];
 
     if (!remote_allows_in_sync(r, partition))

@@ -158,11 +158,6 @@ uint8_t coord_targets(const struct coord *c, const struct place *place, struct r
     return count;
 }
 
-uint64_t coord_deadline(const struct coord *c, uint32_t timeout_ms)
-{
-    return c->now_us + 1000ull * (timeout_ms != 0 ? timeout_ms : c->conf.timeout_ms);
-}
-
 /* ---- Sending and answering. */
 
 #define SUSPICION_US 1000000u

@@ -596,7 +596,10 @@ uint32_t coord_lacking(const struct coord *c, const struct request *r, uint8_t c
 /* A replica has been silent for too long. */
 void coord_blame(struct coord *c, const struct request *r, uint8_t target);
 
-uint64_t coord_deadline(const struct coord *c, uint32_t timeout_ms);
+static inline uint64_t coord_deadline(const struct coord *c, uint32_t timeout_ms)
+{
+    return c->now_us + 1000ull * (timeout_ms != 0 ? timeout_ms : c->conf.timeout_ms);
+}
 
 static inline void coord_count(struct coord *c, int event, uint64_t n)
 {
