@@ -126,7 +126,12 @@ static uint64_t due_ms_of(const struct shard_split *split, const struct shard_pa
     if (pair->state == PAIR_SCANNING)
         return group_max(group_min(pair->due_ms, token_bucket_due_us(&split->bandwidth) / 1000),
                          split->throttle.due_us / 1000);
-    return split->lock != 0 && pair->lock != split->lock ? 0 : pair->due_ms;
+    if (split->lock != 0 && pair->lock != split->lock)
+        return 0;
+    /* The switch needs a moment at which no pair has a page in flight. Distant pairs that went on asking might never have one. */
+    return split->lock != 0 && pair->caught_up
+               ? group_max(pair->due_ms, shard_split_lock_deadline_ms(split))
+               : pair->due_ms;
 }
 
 /* Requests. One that finds no room in its session is tried again in the next turn. */
