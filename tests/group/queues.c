@@ -45,6 +45,7 @@ static uint32_t call_count;
 static struct {
     uint32_t wait, element;
     bool committed, published;
+    bool is_marked; /* the protocol in force at its leader had the mark of group_emit.h */
 } pops[POPS];
 static uint32_t pop_count;
 static uint32_t reported_pops[GROUPS]; /* pop_count at the last GROUP_MESSAGES_LOST */
@@ -296,6 +297,7 @@ int __wrap_data_request_execute_waiting(const struct data_keyspace *keyspace, st
         return err;
     ASSERT(pop_count < POPS);
     pops[pop_count].wait = last_number(request);
+    pops[pop_count].is_marked = ring_protocol(&w->ring->view) >= PROTOCOL_EMITTED_MESSAGES;
     pops[pop_count].element = last_number(resp_head(reply));
     LOG("%d.%u pops %u for $%u", w->node->number, w->index, pops[pop_count].element,
         pops[pop_count].wait);
@@ -406,8 +408,7 @@ static void check_messages(void)
         if (pops[pop].published && !pops[pop].committed)
             world_fail("messages: that of pop %u is published without a commit", pop);
         if (publishes(pop) && pops[pop].committed && !pops[pop].published &&
-            pop >= reported_pops[calls[pops[pop].wait].group] &&
-            (world.protocol == 0 || world.protocol >= PROTOCOL_EMITTED_MESSAGES))
+            pop >= reported_pops[calls[pops[pop].wait].group] && pops[pop].is_marked)
             world_fail("no silent loss of messages: that of pop %u is missing", pop);
     }
 }
